@@ -10,17 +10,17 @@ use crate::{Accounts, Anomaly, Kind, Operation, Outcome, Transaction, Transfer, 
 
 /// Returns all anomalies of a bank history.
 pub fn check(transactions: &[Transaction], accounts: Accounts) -> Vec<Anomaly> {
-    let asked = RequestedTransfers::new(transactions);
+    let requested_transfers = RequestedTransfers::new(transactions);
     let mut anomalies = Vec::new();
     for (at, transaction) in transactions.iter().enumerate().filter(|(_, t)| t.outcome == Outcome::Ok) {
-        let mut say = |kind, what: String| {
-            anomalies.push(Anomaly::new(kind, format!("{what}\n{}", show::transaction(at, transaction))));
+        let mut say = |kind, description: String| {
+            anomalies.push(Anomaly::new(kind, format!("{description}\n{}", show::transaction(at, transaction))));
         };
         let mut ledger: Option<&[Transfer]> = None;
         for operation in &transaction.operations {
             match operation {
                 Operation::Ledger(transfers) => {
-                    asked.judge(transaction.invoked_ns, transfers, &mut say);
+                    requested_transfers.judge(transaction.invoked_ns, transfers, &mut say);
                     ledger = Some(transfers);
                 }
                 Operation::Balances(balances) => judge_balances(accounts, balances, ledger, &mut say),
@@ -85,7 +85,7 @@ impl RequestedTransfers {
             }
             match self.transfers.get(&id) {
                 Some((Outcome::Fail, ..)) => say(Kind::G1a, format!("transfer {id} failed and is there")),
-                Some((_, _, asked)) if asked == transfer => {}
+                Some((_, _, requested)) if requested == transfer => {}
                 _ => say(Kind::FromNowhere, format!("transfer {id} is there as nobody asked for it: {transfer:?}")),
             }
         }

@@ -19,10 +19,10 @@ fn wishes(count: usize) -> impl Strategy<Value = Vec<PlannedTransaction>> {
 }
 
 /// Builds a serial history: each transaction takes effect at a distinct instant between its call and its return.
-fn serial(wishes: &[PlannedTransaction]) -> Vec<Transaction> {
+fn serial(planned_transactions: &[PlannedTransaction]) -> Vec<Transaction> {
     let mut lists: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
     let mut history = Vec::new();
-    for (n, (steps, end, before, after)) in (0..).zip(wishes) {
+    for (n, (steps, end, before, after)) in (0..).zip(planned_transactions) {
         let moment = 1_000 + n * 20;
         let (outcome, happens) = match end {
             0 => (Outcome::Fail, false),
@@ -30,9 +30,9 @@ fn serial(wishes: &[PlannedTransaction]) -> Vec<Transaction> {
             2 => (Outcome::Unknown, false),
             _ => (Outcome::Ok, true),
         };
-        let mut own = lists.clone();
+        let mut local_lists = lists.clone();
         let operations = (0..).zip(steps).map(|(step, &(key, append))| {
-            let list = own.entry(key).or_default();
+            let list = local_lists.entry(key).or_default();
             match append {
                 true => {
                     list.push(n * 10 + step);
@@ -43,7 +43,7 @@ fn serial(wishes: &[PlannedTransaction]) -> Vec<Transaction> {
         });
         let operations = operations.collect();
         if happens {
-            lists = own;
+            lists = local_lists;
         }
         let (invoked_ns, returned_ns) = (moment - before, moment + after);
         history.push(Transaction { session: n, invoked_ns, returned_ns, outcome, operations });
@@ -51,8 +51,8 @@ fn serial(wishes: &[PlannedTransaction]) -> Vec<Transaction> {
     // End the history with a transaction that reads all lists.
     let at = 1_000_000_000;
     let operations = lists.into_iter().map(|(key, list)| Operation::List(key, list)).collect();
-    let look = Transaction { session: 0, invoked_ns: at, returned_ns: at, outcome: Outcome::Ok, operations };
-    history.push(look);
+    let final_read = Transaction { session: 0, invoked_ns: at, returned_ns: at, outcome: Outcome::Ok, operations };
+    history.push(final_read);
     history
 }
 

@@ -47,8 +47,8 @@ pub(crate) fn list<T: std::fmt::Display>(values: &[T]) -> String {
     if from > 0 {
         let _ = write!(text, "({from} more) ");
     }
-    let shown: Vec<_> = values[from..].iter().map(ToString::to_string).collect();
-    text.push_str(&shown.join(" "));
+    let texts: Vec<_> = values[from..].iter().map(ToString::to_string).collect();
+    text.push_str(&texts.join(" "));
     text.push(']');
     text
 }

@@ -29,7 +29,8 @@ pub fn check(transactions: &[Transaction]) -> Vec<Anomaly> {
     for (at, transaction) in transactions.iter().enumerate().filter(|(_, t)| t.outcome == Outcome::Ok) {
         for operation in &transaction.operations {
             let Operation::Rows(values) = operation else { continue };
-            let mut say = |kind, what: String| anomalies.push(Anomaly::new(kind, format!("{what}\n{}", show(at))));
+            let mut say =
+                |kind, description: String| anomalies.push(Anomaly::new(kind, format!("{description}\n{}", show(at))));
             let mut there = BTreeSet::new();
             for value in values {
                 if !there.insert(value) {

@@ -69,9 +69,9 @@ impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut names = BTreeMap::<(Kind, Order), usize>::new();
         for anomaly in &self.anomalies {
-            let told = names.entry((anomaly.kind, anomaly.order)).or_default();
-            *told += 1;
-            if *told <= TOLD_MAX && self.promise.forbids(anomaly.kind, anomaly.order) {
+            let reported = names.entry((anomaly.kind, anomaly.order)).or_default();
+            *reported += 1;
+            if *reported <= TOLD_MAX && self.promise.forbids(anomaly.kind, anomaly.order) {
                 writeln!(f, "{}:", anomaly.name())?;
                 anomaly.story.lines().try_for_each(|line| writeln!(f, "  {line}"))?;
             }

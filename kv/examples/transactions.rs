@@ -15,7 +15,7 @@ fn key(n: u64) -> Bytes {
     Bytes::from([b"\0\0\0\x01\0\0\0\x64\0\0\0\0", &n.to_be_bytes()[..]].concat())
 }
 
-async fn measure<F: Future<Output = ()>>(local: &LocalKv, what: &str, mut operation: impl FnMut(u64) -> F) {
+async fn measure<F: Future<Output = ()>>(local: &LocalKv, description: &str, mut operation: impl FnMut(u64) -> F) {
     let begun = local.clock.now();
     for n in 0..ROUNDS {
         operation(n.wrapping_mul(7_919) % KEYS).await;
@@ -23,7 +23,7 @@ async fn measure<F: Future<Output = ()>>(local: &LocalKv, what: &str, mut operat
         tokio::task::yield_now().await;
     }
     let each: Duration = local.clock.now().since(begun) / ROUNDS as u32;
-    println!("{what:<44} {:>8.2} µs", each.as_nanos() as f64 / 1000.0);
+    println!("{description:<44} {:>8.2} µs", each.as_nanos() as f64 / 1000.0);
 }
 
 #[tokio::main(flavor = "current_thread")]

@@ -141,8 +141,8 @@ impl ConcurrencyManager {
 
     /// Returns an in-flight write in `range` that may commit at or below `read_ts`, ignoring those of transaction
     /// `own`.
-    pub fn in_flight_beside(&self, own: Timestamp, range: &KeyRange, read_ts: Timestamp) -> Option<InFlight> {
-        self.find(range, |lock| lock.start_ts != own && lock.blocks(read_ts))
+    pub fn in_flight_beside(&self, own_start_ts: Timestamp, range: &KeyRange, read_ts: Timestamp) -> Option<InFlight> {
+        self.find(range, |lock| lock.start_ts != own_start_ts && lock.blocks(read_ts))
     }
 
     /// Returns an in-flight write in `range` that precedes the commit `chosen`. Such a write has chosen its commit
@@ -199,8 +199,8 @@ impl ConcurrencyManager {
         self.raise(fresh);
         self.newest.name_life(fresh);
         let mut synced = self.synced.lock();
-        let known = synced.entry(region).or_default();
-        *known = (*known).max(leadership);
+        let synced_state = synced.entry(region).or_default();
+        *synced_state = (*synced_state).max(leadership);
     }
 }
 
@@ -232,8 +232,8 @@ pub struct MemoryLockGuard {
 impl MemoryLockGuard {
     /// Returns whether a latest-version read may have read one of this write's keys since the store reported the read
     /// count `known` (`newest.rs`). Reads that start after this call are no concern, because they wait for the write.
-    pub fn was_read_since(&self, known: Option<wire::NewestReads>) -> bool {
-        self.concurrency.newest.any_since(known, &self.keys)
+    pub fn was_read_since(&self, newest_reads: Option<wire::NewestReads>) -> bool {
+        self.concurrency.newest.any_since(newest_reads, &self.keys)
     }
 
     /// Chooses a commit timestamp above `floor` and above every read on this store (`max_ts`). Reads below that

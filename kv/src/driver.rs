@@ -184,9 +184,9 @@ pub trait StoreScan: Send + Sync + 'static {
     /// Checks whether a cached result of the pushed-down scan `held` has everything that the scan `wanted` needs.
     /// Returns `None` if it has. Otherwise returns the description of a wider scan, from which to rebuild the cache
     /// entry.
-    fn widen(&self, held: &Bytes, wanted: &Bytes) -> Result<Option<Bytes>, String>;
+    fn widen(&self, held_spec: &Bytes, wanted_spec: &Bytes) -> Result<Option<Bytes>, String>;
     /// Extracts the columns that the pushed-down scan `wanted` needs from `chunk`, a result of the scan `held`.
-    fn project(&self, chunk: &ScanChunk, held: &Bytes, wanted: &Bytes) -> Result<ScanChunk, String>;
+    fn project(&self, chunk: &ScanChunk, held_spec: &Bytes, wanted_spec: &Bytes) -> Result<ScanChunk, String>;
     /// Builds a new columnar result from rows of `chunks`, which must be results of the same pushed-down scan. Each
     /// entry of `slices` selects a chunk by its index, and a range of its rows.
     fn splice(&self, chunks: &[ScanChunk], slices: &[(usize, Range<usize>)]) -> Result<ScanChunk, String>;

@@ -100,16 +100,16 @@ impl GcSweep {
     ) -> Result<Page, MvccError> {
         let mut page = Page::default();
         let mut cursor = snapshot.cursor(Cf::Data, from, end);
-        let mut stands = cursor.seek_to_first()?;
+        let mut is_valid = cursor.seek_to_first()?;
         let mut seen = 0;
-        while stands {
+        while is_valid {
             if seen >= limit.records || page.goes.len() >= limit.goes {
                 page.resume = Some(Bytes::copy_from_slice(cursor.key()));
                 return Ok(page);
             }
             seen += 1;
             self.version(cursor.key(), cursor.value(), &mut page.goes)?;
-            stands = cursor.next()?;
+            is_valid = cursor.next()?;
         }
         self.end_key(&mut page.goes);
         Ok(page)
@@ -159,7 +159,7 @@ impl GcSweep {
     }
 
     fn pending(&mut self, at: Timestamp) {
-        self.next_garbage = Some(self.next_garbage.map_or(at, |known| known.min(at)));
+        self.next_garbage = Some(self.next_garbage.map_or(at, |earliest| earliest.min(at)));
     }
 }
 
@@ -175,9 +175,9 @@ pub fn rollbacks(
 ) -> Result<(Page, Option<Timestamp>), MvccError> {
     let (mut page, mut stay) = (Page::default(), None::<Timestamp>);
     let mut cursor = snapshot.cursor(Cf::Lock, from, end);
-    let mut stands = cursor.seek_to_first()?;
+    let mut is_valid = cursor.seek_to_first()?;
     let mut seen = 0;
-    while stands {
+    while is_valid {
         if seen >= limit.records || page.goes.len() >= limit.goes {
             page.resume = Some(Bytes::copy_from_slice(cursor.key()));
             break;
@@ -189,12 +189,12 @@ pub fn rollbacks(
             };
             match start_ts < safe_point {
                 true => page.goes.push((Cf::Lock, Bytes::copy_from_slice(cursor.key()))),
-                false => stay = Some(stay.map_or(start_ts, |known| known.min(start_ts))),
+                false => stay = Some(stay.map_or(start_ts, |earliest| earliest.min(start_ts))),
             }
         } else if let LockCfRecord::Rollback = decode(cursor.key(), cursor.value())? {
             return Err(MvccError::corrupt(cursor.key(), "a rollback record of two forms"));
         }
-        stands = cursor.next()?;
+        is_valid = cursor.next()?;
     }
     Ok((page, stay))
 }
@@ -268,11 +268,11 @@ mod tests {
     fn count(engine: &MemoryEngine) -> usize {
         let snapshot = engine.snapshot();
         let mut cursor = snapshot.cursor(Cf::Data, b"", b"");
-        let mut stands = cursor.seek_to_first().unwrap();
+        let mut is_valid = cursor.seek_to_first().unwrap();
         let mut count = 0;
-        while stands {
+        while is_valid {
             count += 1;
-            stands = cursor.next().unwrap();
+            is_valid = cursor.next().unwrap();
         }
         count
     }

@@ -77,10 +77,10 @@ impl NewestReads {
 
     /// Returns whether one of `keys` may have had a latest-version read since this store reported the read count
     /// `known`. If `known` is `None` or dates from before a restart, every recorded read counts.
-    pub(crate) fn any_since(&self, known: Option<wire::NewestReads>, keys: &[Bytes]) -> bool {
+    pub(crate) fn any_since(&self, newest_reads: Option<wire::NewestReads>, keys: &[Bytes]) -> bool {
         let life = self.life.load(Ordering::SeqCst);
-        let known = known.filter(|known| known.life == life).map_or(0, |known| known.count);
-        keys.iter().any(|key| self.place(key).load(Ordering::SeqCst) > known)
+        let known_count = newest_reads.filter(|reads| reads.life == life).map_or(0, |reads| reads.count);
+        keys.iter().any(|key| self.place(key).load(Ordering::SeqCst) > known_count)
     }
 
     fn place(&self, key: &[u8]) -> &AtomicU64 {
@@ -101,11 +101,11 @@ mod tests {
         assert!(reads.any_since(None, &keys));
         reads.name_life(Timestamp(7));
         reads.name_life(Timestamp(9));
-        let known = reads.told();
-        assert_eq!(known, Some(wire::NewestReads { life: 7, count: 1 }));
-        assert!(!reads.any_since(known, &keys));
+        let newest_reads = reads.told();
+        assert_eq!(newest_reads, Some(wire::NewestReads { life: 7, count: 1 }));
+        assert!(!reads.any_since(newest_reads, &keys));
         reads.note(b"b");
-        assert!(reads.any_since(known, &keys) && !reads.any_since(known, &keys[..1]));
+        assert!(reads.any_since(newest_reads, &keys) && !reads.any_since(newest_reads, &keys[..1]));
         assert!(!reads.any_since(reads.told(), &keys));
     }
 

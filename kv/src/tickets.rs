@@ -39,7 +39,7 @@ impl TicketTable {
             let versions = std::mem::take(&mut self.stocks).into_values().map(|stock| stock.commit_ts);
             self.forgotten = versions.fold(self.forgotten, Timestamp::max);
         }
-        if stock.commit_ts > self.stocks.get(key).map_or(self.forgotten, |known| known.commit_ts) {
+        if stock.commit_ts > self.stocks.get(key).map_or(self.forgotten, |stock| stock.commit_ts) {
             self.stocks.insert(Bytes::copy_from_slice(key), stock);
         }
     }

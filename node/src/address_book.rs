@@ -30,12 +30,12 @@ impl AddressBook {
 
     /// Merges store records from PD or from disk, and returns whether anything changed. Ignores a record with an older
     /// boot id than the known one, because PD may not have heard of a restart yet.
-    pub fn update(&self, told: &[wire::Store]) -> bool {
+    pub fn update(&self, reported: &[wire::Store]) -> bool {
         let mut stores = self.stores.write();
         let mut news = false;
-        for store in told {
+        for store in reported {
             let id = StoreId(store.id);
-            if stores.get(&id).is_some_and(|known| known.boot_id > store.boot_id) {
+            if stores.get(&id).is_some_and(|known_store| known_store.boot_id > store.boot_id) {
                 continue;
             }
             // Ignore the store's state, which changes far more often than its address.
@@ -50,7 +50,7 @@ impl AddressBook {
     pub fn add_newer(&self, records: &[wire::Store]) {
         let mut stores = self.stores.write();
         for record in records {
-            if stores.get(&StoreId(record.id)).is_none_or(|known| known.boot_id < record.boot_id) {
+            if stores.get(&StoreId(record.id)).is_none_or(|store| store.boot_id < record.boot_id) {
                 stores.insert(StoreId(record.id), record.clone());
             }
         }

@@ -154,7 +154,8 @@ impl AffinityCounter {
         let window = std::mem::take(&mut self.window);
         // Report to PD at once only if a different SQL gateway has become the region's main user. The rest of the
         // affinity data can wait for the next periodic heartbeat.
-        let (before, affinity) = (self.current(now).map(|known| known.gateway_store), window.affinity(self.majority));
+        let (before, affinity) =
+            (self.current(now).map(|current| current.gateway_store), window.affinity(self.majority));
         let is_news = before != Some(affinity.gateway_store);
         self.decided = Some((now, affinity));
         is_news
@@ -194,8 +195,9 @@ mod tests {
     #[test]
     fn a_gateway_needs_two_thirds_of_enough_requests() {
         let mut tally = AffinityCounter::default();
-        let gateway =
-            |tally: &mut AffinityCounter, second| tally.affinity(at(second), Term(5)).map(|known| known.gateway_store);
+        let gateway = |tally: &mut AffinityCounter, second| {
+            tally.affinity(at(second), Term(5)).map(|affinity| affinity.gateway_store)
+        };
         assert!(!window(&mut tally, 0, &[0, 29]));
         assert_eq!(gateway(&mut tally, 3), None);
         assert!(

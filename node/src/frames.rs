@@ -104,7 +104,7 @@ pub fn refusal<'a>(me: &Sender, book: &AddressBook, route: impl Into<ClaimedRout
         return Some(format!("Raft frame for s{to}, this is {}: its directory is not here any more", me.store));
     }
     match book.uuid(StoreId(from)) {
-        Some(known) if !uuid.is_empty() && known != *uuid => Some(format!(
+        Some(known_uuid) if !uuid.is_empty() && known_uuid != *uuid => Some(format!(
             "Raft frame from a data directory that is not the one of s{from}: it must join as a new store"
         )),
         _ => None,

@@ -210,8 +210,8 @@ fn encode_u64(value: u64) -> Bytes {
     Bytes::copy_from_slice(&value.to_be_bytes())
 }
 
-fn decode_u64(what: &str, value: &[u8]) -> Result<u64, EngineError> {
-    let corrupt = |_| EngineError::Corrupt(format!("this node's {what}: {} bytes, not 8", value.len()));
+fn decode_u64(description: &str, value: &[u8]) -> Result<u64, EngineError> {
+    let corrupt = |_| EngineError::Corrupt(format!("this node's {description}: {} bytes, not 8", value.len()));
     value.try_into().map(u64::from_be_bytes).map_err(corrupt)
 }
 
@@ -220,7 +220,8 @@ fn read(engine: &dyn Engine, record: Record) -> Result<Option<Bytes>, EngineErro
 }
 
 fn read_message<M: Message + Default>(engine: &dyn Engine, record: Record) -> Result<Option<M>, EngineError> {
-    let corrupt = |why: String| EngineError::Corrupt(format!("this node's record '{}': {why}", record as u8 as char));
+    let corrupt =
+        |reason: String| EngineError::Corrupt(format!("this node's record '{}': {reason}", record as u8 as char));
     let Some(value) = read(engine, record)? else { return Ok(None) };
     match value.split_first() {
         Some((&VERSION, body)) => M::decode(body).map(Some).map_err(|e| corrupt(e.to_string())),

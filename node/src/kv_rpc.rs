@@ -105,11 +105,11 @@ impl KvRpc {
     }
 
     async fn remote(&self, store: StoreId, request: KvRequest) -> Result<Reply, RpcError> {
-        let unreachable = |why: String| RpcError::Unreachable(store, why);
+        let unreachable = |reason: String| RpcError::Unreachable(store, reason);
         let address = self.book.address(store).ok_or_else(|| unreachable("its address is not known".into()))?;
         let mut response = self.rpc.kv(&address, request).await.map_err(|e| match e {
-            CallError::Unreachable(why) => unreachable(why),
-            CallError::Lost(why) => RpcError::Lost(store, why),
+            CallError::Unreachable(reason) => unreachable(reason),
+            CallError::Lost(reason) => RpcError::Lost(store, reason),
         })?;
         let Some(Body::Scan(page)) = &mut response.body else { return Ok(Reply { response, chunk: None }) };
         let bytes = std::mem::take(&mut page.chunk);

@@ -92,8 +92,8 @@ impl Membership {
     /// settings, which are used only if this node is the one that bootstraps the cluster.
     pub fn new(identity: Identity, address: String, join: &[String], proposal: Proposal) -> Self {
         let me = Founder { address: address.clone(), uuid: identity.uuid.clone() };
-        let (held, started) = (identity.record.clone(), identity.store.is_some());
-        let founding = FoundingState::new(me, join, proposal, held, started);
+        let (record, started) = (identity.record.clone(), identity.store.is_some());
+        let founding = FoundingState::new(me, join, proposal, record, started);
         Membership { address, state: Mutex::new(State { founding, identity }) }
     }
 
@@ -165,8 +165,8 @@ impl Membership {
         let taken = match &request.record {
             None => Err("no record in the message".to_string()),
             Some(record) => state.founding.accept(record).and_then(|new| {
-                let held = if new { state.hold(record.clone()) } else { Ok(()) };
-                held.map_err(|e| format!("{} could not sync the record: {e}", self.address))
+                let hold_result = if new { state.hold(record.clone()) } else { Ok(()) };
+                hold_result.map_err(|e| format!("{} could not sync the record: {e}", self.address))
             }),
         };
         match taken {

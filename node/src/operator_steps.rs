@@ -155,9 +155,9 @@ impl StepRunner {
         if step.can_wait && self.warm_up.holds_back(operator, &region, to) {
             return Ok(());
         }
-        let held = || refused("transactions hold row locks in the region");
+        let locks_held = || refused("transactions hold row locks in the region");
         let _quiesced = match step.can_wait {
-            true => Some(self.service.quiesce_row_locks(&region).await.ok_or_else(held)?),
+            true => Some(self.service.quiesce_row_locks(&region).await.ok_or_else(locks_held)?),
             false => None,
         };
         self.store.transfer_leader(target, to).await?;

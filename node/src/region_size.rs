@@ -60,7 +60,7 @@ impl RegionSizes {
                 let (id, version) = (r.view.region.id, r.view.region.epoch.version);
                 match state.sizes.get(&id) {
                     Some(s) if s.applied == r.applied && s.version == version => None,
-                    known => Some((known.map_or(0, |s| s.round), r)),
+                    size => Some((size.map_or(0, |s| s.round), r)),
                 }
             })
             .collect();
@@ -112,9 +112,9 @@ fn walk(
 ) -> Result<Option<Bytes>, EngineError> {
     let snapshot = engine.snapshot();
     let mut cursor = snapshot.cursor(Cf::Data, &range.start, &range.end);
-    let (mut more, mut wanted) = (cursor.seek_to_first()?, true);
-    while more && wanted {
-        wanted = next(user_key(cursor.key()), (cursor.key().len() + cursor.value().len()) as u64);
+    let (mut more, mut wants_key) = (cursor.seek_to_first()?, true);
+    while more && wants_key {
+        wants_key = next(user_key(cursor.key()), (cursor.key().len() + cursor.value().len()) as u64);
         more = cursor.next()?;
     }
     Ok(more.then(|| Bytes::copy_from_slice(cursor.key())))

@@ -53,7 +53,9 @@ impl SizeHistogram {
     pub fn push(&mut self, key: &[u8], bytes: u64) {
         let index_of = |key: &[u8]| keyspace::split_prefix(key).map(|(space, table, index, _)| (space, table, index));
         match self.spans.last_mut() {
-            Some((first, held)) if *held < self.total / SPAN_PART && index_of(first) == index_of(key) => *held += bytes,
+            Some((first, span_bytes)) if *span_bytes < self.total / SPAN_PART && index_of(first) == index_of(key) => {
+                *span_bytes += bytes
+            }
             _ => self.spans.push((Bytes::copy_from_slice(key), bytes)),
         }
         self.total += bytes;

@@ -276,8 +276,8 @@ impl Cluster {
         if !old.is_some_and(|old| old.looks_like(&view)) {
             self.revision += 1;
         }
-        let known = old.map(|old| old.region.epoch.version);
-        if known != Some(view.region.epoch.version) {
+        let known_version = old.map(|old| old.region.epoch.version);
+        if known_version != Some(view.region.epoch.version) {
             self.reshaped_ms.insert(view.region.id, now.monotonic_ms);
         }
         for id in self.overlapping(&view.region.range) {
@@ -294,10 +294,10 @@ impl Cluster {
     /// Handles a heartbeat in which `store` lists all regions that it leads (`led`). Any other region that PD thought
     /// it led is marked as having no known leader.
     pub fn retain_led(&mut self, store: StoreId, led: &BTreeSet<RegionId>) {
-        let Some(known) = self.by_leader.get_mut(&store) else { return };
-        for id in known.regions.extract_if(.., |id| !led.contains(id)) {
+        let Some(leaderships) = self.by_leader.get_mut(&store) else { return };
+        for id in leaderships.regions.extract_if(.., |id| !led.contains(id)) {
             if let Some(view) = self.regions.get_mut(&id) {
-                known.load = known.load.minus(&view.load);
+                leaderships.load = leaderships.load.minus(&view.load);
                 view.leader = None;
                 self.revision += 1;
             }
@@ -312,14 +312,14 @@ impl Cluster {
 
     fn is_stale(&self, new: &RegionView) -> bool {
         if let Some(old) = self.regions.get(&new.region.id) {
-            let (known, reported_epoch) = (old.region.epoch, new.region.epoch);
-            if reported_epoch.version < known.version || reported_epoch.conf_ver < known.conf_ver {
+            let (known_epoch, reported_epoch) = (old.region.epoch, new.region.epoch);
+            if reported_epoch.version < known_epoch.version || reported_epoch.conf_ver < known_epoch.conf_ver {
                 return true;
             }
             // Within one epoch and term, a report without a leader never replaces a report with one. If the leader has
             // really stepped down, PD learns that when its store next lists all the regions that it leads.
             let age = |v: &RegionView| (v.term, v.leader.is_some());
-            if known == reported_epoch && age(new) < age(old) {
+            if known_epoch == reported_epoch && age(new) < age(old) {
                 return true;
             }
         }
@@ -433,7 +433,7 @@ impl Cluster {
             StoreStatus {
                 store: Some(store),
                 regions: report.map_or(0, |r| r.regions),
-                leaders: led.map_or(0, |led| led.regions.len() as u64),
+                leaders: led.map_or(0, |led_region| led_region.regions.len() as u64),
                 capacity_bytes: report.map_or(0, |r| r.capacity_bytes),
                 available_bytes: report.map_or(0, |r| r.available_bytes),
                 silent_ms: self.silent_ms(now, view),
@@ -445,7 +445,7 @@ impl Cluster {
                 room: report.map_or(0, |r| r.room as i32),
                 relayed_stores: report.map(|r| r.relayed_stores.clone()).unwrap_or_default(),
                 damaged: report.is_some_and(|r| r.damaged),
-                load: led.map(|led| (&led.load).into()),
+                load: led.map(|led_region| (&led_region.load).into()),
             }
         };
         self.stores.iter().map(status).collect()

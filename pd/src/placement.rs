@@ -56,16 +56,17 @@ pub fn least_crowding(open: Vec<&StoreStats>, replicas: usize) -> IsolationScore
 pub fn best_store(
     survey: &SchedulingView<'_>,
     view: &RegionView,
-    kept: &[StoreId],
-    taken: &[StoreId],
+    kept_stores: &[StoreId],
+    taken_stores: &[StoreId],
 ) -> Option<StoreId> {
     let eligibility = survey.eligibility(view);
-    let has_preferred = eligibility.prefers_any(kept);
-    let kept = Vec::from_iter(kept.iter().filter_map(|store| survey.site(*store)));
-    let fits = |s: &&StoreStats| survey.may_arrive(s) && eligibility.allows(s.store) && !taken.contains(&s.store);
+    let has_preferred = eligibility.prefers_any(kept_stores);
+    let kept_sites = Vec::from_iter(kept_stores.iter().filter_map(|store| survey.site(*store)));
+    let fits =
+        |s: &&StoreStats| survey.may_arrive(s) && eligibility.allows(s.store) && !taken_stores.contains(&s.store);
     let price = |s: &&StoreStats| {
         let lacks_preferred = !has_preferred && !eligibility.prefers(s.store);
-        (lacks_preferred, added_crowding(&kept, s), s.weight, s.replicas, s.store)
+        (lacks_preferred, added_crowding(&kept_sites, s), s.weight, s.replicas, s.store)
     };
     survey.sites().filter(fits).min_by_key(price).map(|s| s.store)
 }

@@ -95,16 +95,16 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
 /// exceeds the limits on concurrent operators.
 fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     // A repair may preempt a running optimization, such as a balancing move.
-    let held = survey.operators.of_region(view.id()).map(|op| op.plan.kind);
-    if view.leader.is_none() || view.term.0 == 0 || held >= Some(Kind::Repair) {
+    let running_kind = survey.operators.of_region(view.id()).map(|op| op.plan.kind);
+    if view.leader.is_none() || view.term.0 == 0 || running_kind >= Some(Kind::Repair) {
         return None;
     }
-    let checkers = if held.is_some() { URGENT } else { CHECKERS };
+    let checkers = if running_kind.is_some() { URGENT } else { CHECKERS };
     // Ignore an optional plan (`Kind::Improve`) that has recently failed on this region. Otherwise it would hide the
     // plans of the checkers after it.
     let counts = |plan: &Plan| {
         plan.kind > Kind::Improve || !survey.has_room(plan) || !survey.operators.is_cooling(survey.now, plan)
     };
     let plan = checkers.iter().filter_map(|check| check(survey, view)).find(counts)?;
-    (held.is_none_or(|held| plan.kind > held) && survey.has_room(&plan)).then_some(plan)
+    (running_kind.is_none_or(|running_kind| plan.kind > running_kind) && survey.has_room(&plan)).then_some(plan)
 }

@@ -111,7 +111,7 @@ impl SafePoint {
         let mut next = before(at, self.rules.retention_ms);
         for store in stores {
             match self.heard.get(store) {
-                Some(heard) if silent(heard.at_ms) => {}
+                Some(heartbeat) if silent(heartbeat.at_ms) => {}
                 Some(LastReport { at, report, .. }) => {
                     let oldest = Some(report.oldest).filter(|ts| *ts != Timestamp::ZERO);
                     next = next.min(oldest.unwrap_or(*at)).min(*at);
@@ -137,7 +137,7 @@ impl SafePoint {
     pub fn refused(&self, now_ms: u64) -> Option<Timestamp> {
         let SafePointGrant { refuse_below, collect_below } = self.grant;
         let over = |since_ms: u64| now_ms > since_ms.saturating_add(self.rules.lease_ms);
-        let knows = |store| self.heard.get(store).is_some_and(|heard| heard.report.known >= refuse_below);
+        let knows = |store| self.heard.get(store).is_some_and(|heartbeat| heartbeat.report.known >= refuse_below);
         let all = over(self.since_ms) && self.granted_ms.iter().all(|(store, ms)| knows(store) || over(*ms));
         (collect_below < refuse_below && all && self.is_wanted()).then_some(refuse_below)
     }
@@ -151,7 +151,7 @@ impl SafePoint {
     }
 
     fn is_wanted(&self) -> bool {
-        self.heard.values().any(|heard| heard.report.garbage)
+        self.heard.values().any(|heartbeat| heartbeat.report.garbage)
     }
 }
 
@@ -171,8 +171,8 @@ mod tests {
     fn ts(ms: u64) -> Timestamp {
         Timestamp::new(ms, 0)
     }
-    fn report(oldest: u64, known: u64) -> Report {
-        Report { oldest: ts(oldest), known: ts(known), garbage: true }
+    fn report(oldest: u64, known_version: u64) -> Report {
+        Report { oldest: ts(oldest), known: ts(known_version), garbage: true }
     }
 
     /// PD's timestamp in these tests: its monotonic clock plus 1,000,000 ms.

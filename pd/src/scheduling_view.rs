@@ -110,16 +110,16 @@ impl<'a> SchedulingView<'a> {
         };
         let mut sites: BTreeMap<_, _> = cluster
             .store_looks(now)
-            .map(|look| {
+            .map(|store| {
                 let site = StoreStats {
-                    store: StoreId(look.record.id),
-                    state: look.state,
-                    live: look.live,
-                    full: is_full(look.disk),
-                    slow: look.slow,
-                    stopping: look.stopping,
-                    cpu: look.cpu,
-                    labels: rules.spread_over.each_ref().map(|key| look.record.labels.get(key).map(&mut number_of)),
+                    store: StoreId(store.record.id),
+                    state: store.state,
+                    live: store.live,
+                    full: is_full(store.disk),
+                    slow: store.slow,
+                    stopping: store.stopping,
+                    cpu: store.cpu,
+                    labels: rules.spread_over.each_ref().map(|key| store.record.labels.get(key).map(&mut number_of)),
                     replicas: 0,
                     weight: 0,
                     leaders: 0,

@@ -366,9 +366,10 @@ impl Service {
     fn failure(&self, failure: Failure) -> PdResponse {
         match failure {
             Failure::Refused(refusal) => PdResponse { refusal, ..PdResponse::default() },
-            Failure::Busy(what) => {
-                PdResponse { error: Some(RegionError::server_busy(&what, BUSY_BACKOFF_MS)), ..PdResponse::default() }
-            }
+            Failure::Busy(description) => PdResponse {
+                error: Some(RegionError::server_busy(&description, BUSY_BACKOFF_MS)),
+                ..PdResponse::default()
+            },
             Failure::Meta(error) => PdResponse { error: Some(self.not_pd(error)), ..PdResponse::default() },
         }
     }

@@ -46,8 +46,8 @@ pub fn writes(
     for &store in lost {
         let key = keys::store(store);
         if let Some(value) = durable.get(&key) {
-            let known = wire::Store::decode(value.clone()).map_err(|e| corrupt(&key, e.to_string()))?;
-            let removed = wire::Store { state: StoreState::Removed as i32, ..known };
+            let store = wire::Store::decode(value.clone()).map_err(|e| corrupt(&key, e.to_string()))?;
+            let removed = wire::Store { state: StoreState::Removed as i32, ..store };
             writes.push((key, Some(removed.encode_to_vec().into())));
         }
     }

@@ -47,8 +47,8 @@ impl RegionError {
     }
     /// The error for an overloaded store. `what` names the queue that is full, and the caller retries after
     /// `backoff_ms`.
-    pub fn server_busy(what: &str, backoff_ms: u64) -> Self {
-        Self::of(Kind::ServerBusy(wire::ServerBusy { backoff_ms }), format!("{what} is full"))
+    pub fn server_busy(description: &str, backoff_ms: u64) -> Self {
+        Self::of(Kind::ServerBusy(wire::ServerBusy { backoff_ms }), format!("{description} is full"))
     }
     /// The error for a request to a region that is being merged into its neighbour. The caller retries after the merge.
     pub fn merging(region: RegionId) -> Self {
@@ -63,8 +63,8 @@ impl RegionError {
         Self::of(Kind::StaleCommand(wire::StaleCommand {}), "the term of the proposal has ended".into())
     }
     /// The caller's deadline passed while doing `what`.
-    pub fn deadline_exceeded(what: &str) -> Self {
-        Self::of(Kind::DeadlineExceeded(wire::DeadlineExceeded {}), format!("deadline passed while {what}"))
+    pub fn deadline_exceeded(description: &str) -> Self {
+        Self::of(Kind::DeadlineExceeded(wire::DeadlineExceeded {}), format!("deadline passed while {description}"))
     }
     /// The error for a write whose outcome is unknown: it may have been applied, or may still be.
     pub fn outcome_unknown(message: String) -> Self {

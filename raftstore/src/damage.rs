@@ -36,10 +36,10 @@ pub struct DamageSlot(Mutex<Option<Damage>>);
 impl DamageSlot {
     /// Records and logs damage, unless damage of this severity or a worse one is known.
     pub fn report(&self, severity: Severity, reason: &str) {
-        let mut known = self.0.lock();
-        if known.as_ref().is_none_or(|known| known.severity < severity) {
+        let mut recorded = self.0.lock();
+        if recorded.as_ref().is_none_or(|recorded| recorded.severity < severity) {
             tracing::error!(?severity, reason, "A FILE OF THE STORE IS DAMAGED");
-            *known = Some(Damage { severity, reason: reason.into(), blocks_apply: false });
+            *recorded = Some(Damage { severity, reason: reason.into(), blocks_apply: false });
         }
     }
 

@@ -82,8 +82,8 @@ pub struct BadRecord {
     pub why: String,
 }
 
-fn bad(what: &'static str, why: impl Into<String>) -> BadRecord {
-    BadRecord { what, why: why.into() }
+fn bad(description: &'static str, reason: impl Into<String>) -> BadRecord {
+    BadRecord { what: description, why: reason.into() }
 }
 
 fn key(kind: u8, region: RegionId) -> Bytes {
@@ -139,12 +139,12 @@ pub fn snapshot_keys() -> (Bytes, Bytes) {
     (Bytes::from_static(&[SNAPSHOT]), Bytes::from_static(&[SNAPSHOT + 1]))
 }
 
-fn versioned<'a>(what: &'static str, bytes: &'a [u8], body: Option<usize>) -> Result<&'a [u8], BadRecord> {
+fn versioned<'a>(description: &'static str, bytes: &'a [u8], body: Option<usize>) -> Result<&'a [u8], BadRecord> {
     match bytes.split_first() {
         Some((&VERSION, rest)) if body.is_none_or(|length| rest.len() == length) => Ok(rest),
-        Some((&VERSION, rest)) => Err(bad(what, format!("{} bytes after the version", rest.len()))),
-        Some((other, _)) => Err(bad(what, format!("version {other}, this program knows {VERSION}"))),
-        None => Err(bad(what, "empty")),
+        Some((&VERSION, rest)) => Err(bad(description, format!("{} bytes after the version", rest.len()))),
+        Some((other, _)) => Err(bad(description, format!("version {other}, this program knows {VERSION}"))),
+        None => Err(bad(description, "empty")),
     }
 }
 
@@ -159,9 +159,10 @@ pub fn encode_region(region: &Region) -> Bytes {
 
 /// Decodes a region state record that [`encode_region`] wrote.
 pub fn decode_region(bytes: &[u8]) -> Result<Region, BadRecord> {
-    let what = "region state";
-    let region = wire::Region::decode(versioned(what, bytes, None)?).map_err(|e| bad(what, e.to_string()))?;
-    Region::try_from(region).map_err(|e| bad(what, e.to_string()))
+    let description = "region state";
+    let region =
+        wire::Region::decode(versioned(description, bytes, None)?).map_err(|e| bad(description, e.to_string()))?;
+    Region::try_from(region).map_err(|e| bad(description, e.to_string()))
 }
 
 /// Encodes an apply state record.
@@ -201,10 +202,10 @@ pub fn encode_tombstone(tombstone: Tombstone) -> Bytes {
 
 /// Decodes a tombstone record that [`encode_tombstone`] wrote.
 pub fn decode_tombstone(bytes: &[u8]) -> Result<Tombstone, BadRecord> {
-    let what = "tombstone";
-    let mut rest = versioned(what, bytes, None)?;
+    let description = "tombstone";
+    let mut rest = versioned(description, bytes, None)?;
     if ![24, 40].contains(&rest.len()) {
-        return Err(bad(what, format!("{} bytes after the version", rest.len())));
+        return Err(bad(description, format!("{} bytes after the version", rest.len())));
     }
     let peer = PeerId(rest.get_u64());
     let epoch = Epoch { conf_ver: rest.get_u64(), version: rest.get_u64() };
@@ -223,9 +224,10 @@ pub fn encode_merges(merges: &MergeState) -> Bytes {
 
 /// Decodes a merge state record that [`encode_merges`] wrote.
 pub fn decode_merges(bytes: &[u8]) -> Result<MergeState, BadRecord> {
-    let what = "record of merges";
-    let record = wire::MergeRecord::decode(versioned(what, bytes, None)?).map_err(|e| bad(what, e.to_string()))?;
-    MergeState::from_wire(record).map_err(|e| bad(what, e))
+    let description = "record of merges";
+    let record =
+        wire::MergeRecord::decode(versioned(description, bytes, None)?).map_err(|e| bad(description, e.to_string()))?;
+    MergeState::from_wire(record).map_err(|e| bad(description, e))
 }
 
 /// Encodes a log position.

@@ -96,9 +96,9 @@ impl Metrics {
     pub(crate) fn new(store: StoreId) -> Metrics {
         let labels = [("store".to_string(), store.0.to_string())].into();
         let registry = Registry::new_custom(None, Some(labels)).expect("a label that is valid");
-        let made = MetricFactory(&registry);
-        let proposals = made.counters("proposals_total", "Proposals by outcome.", &["class", "outcome"]);
-        let seconds = made.histograms(
+        let factory = MetricFactory(&registry);
+        let proposals = factory.counters("proposals_total", "Proposals by outcome.", &["class", "outcome"]);
+        let seconds = factory.histograms(
             "propose_seconds",
             "From a proposal to its effect on the leader: log, quorum, apply.",
             SECONDS,
@@ -109,10 +109,10 @@ impl Metrics {
             unknown: proposals.with_label_values(&[class, "unknown"]),
             seconds: seconds.with_label_values(&[class]),
         };
-        let entries = made.counters("applied_entries_total", "Entries applied by this store.", &["class"]);
-        let running = made.gauges("snapshots_running", "Transfers under way.", &["direction"]);
-        let ended = made.counters("snapshots_total", "Transfers that have ended.", &["direction", "outcome"]);
-        let bytes = made.counters("snapshot_bytes_total", "Bytes of whole transfers.", &["direction"]);
+        let entries = factory.counters("applied_entries_total", "Entries applied by this store.", &["class"]);
+        let running = factory.gauges("snapshots_running", "Transfers under way.", &["direction"]);
+        let ended = factory.counters("snapshots_total", "Transfers that have ended.", &["direction", "outcome"]);
+        let bytes = factory.counters("snapshot_bytes_total", "Bytes of whole transfers.", &["direction"]);
         let transfers = |direction| SnapshotTransferMetrics {
             running: running.with_label_values(&[direction]),
             done: ended.with_label_values(&[direction, "done"]),
@@ -121,26 +121,30 @@ impl Metrics {
         };
         Metrics {
             proposals: CLASSES.map(of_class),
-            log_seconds: made.histogram("log_write_seconds", "One write of the Raft log, with its sync.", SECONDS),
-            log_regions: made.histogram("log_write_regions", "Regions in one write of the Raft log.", COUNTS),
-            log_bytes: made.histogram("log_write_bytes", "Bytes of entries in one write of the Raft log.", BYTES),
-            slow_score: made.gauge("slow_score", "How slow the log's disk is, 0 to 100; from 50 on others lead."),
-            compaction_debt: made
+            log_seconds: factory.histogram("log_write_seconds", "One write of the Raft log, with its sync.", SECONDS),
+            log_regions: factory.histogram("log_write_regions", "Regions in one write of the Raft log.", COUNTS),
+            log_bytes: factory.histogram("log_write_bytes", "Bytes of entries in one write of the Raft log.", BYTES),
+            slow_score: factory.gauge("slow_score", "How slow the log's disk is, 0 to 100; from 50 on others lead."),
+            compaction_debt: factory
                 .gauge("compaction_debt", "How far compaction is behind, 0 to 100; above 0 writes are delayed."),
-            disk_room: made.gauge(
+            disk_room: factory.gauge(
                 "disk_room",
                 "0: enough. 1: below the reserve, others lead. 2: nearly none, nothing is appended.",
             ),
-            apply_seconds: made.histogram("apply_seconds", "One round of applying, of all regions with work.", SECONDS),
+            apply_seconds: factory.histogram(
+                "apply_seconds",
+                "One round of applying, of all regions with work.",
+                SECONDS,
+            ),
             applied_entries: CLASSES.map(|class| entries.with_label_values(&[class])),
             sent: transfers("sent"),
             received: transfers("received"),
             instants: ReplicaGauges {
-                replicas: made.gauges("regions", "Replicas on this store.", &["class"]),
-                leaders: made.gauges("region_leaders", "Regions this store leads.", &["class"]),
-                hibernating: made.gauges("regions_hibernating", "Replicas that sleep.", &["class"]),
-                unapplied: made.gauges("unapplied_entries", "Committed and not yet applied.", &["class"]),
-                queues: made.gauges("queue_length", "What waits in the store.", &["queue"]),
+                replicas: factory.gauges("regions", "Replicas on this store.", &["class"]),
+                leaders: factory.gauges("region_leaders", "Regions this store leads.", &["class"]),
+                hibernating: factory.gauges("regions_hibernating", "Replicas that sleep.", &["class"]),
+                unapplied: factory.gauges("unapplied_entries", "Committed and not yet applied.", &["class"]),
+                queues: factory.gauges("queue_length", "What waits in the store.", &["queue"]),
             },
             registry,
             traced: Default::default(),
@@ -212,10 +216,10 @@ impl SnapshotTransferMetrics {
 struct MetricFactory<'a>(&'a Registry);
 
 impl MetricFactory<'_> {
-    fn enter<C: Collector + Clone + 'static>(&self, made: prometheus::Result<C>) -> C {
-        let made = made.expect("a name that is valid");
-        self.0.register(Box::new(made.clone())).expect("a name that is there once");
-        made
+    fn enter<C: Collector + Clone + 'static>(&self, result: prometheus::Result<C>) -> C {
+        let metric = result.expect("a name that is valid");
+        self.0.register(Box::new(metric.clone())).expect("a name that is there once");
+        metric
     }
 
     fn counters(&self, name: &str, help: &str, labels: &[&str]) -> IntCounterVec {

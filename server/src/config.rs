@@ -248,11 +248,15 @@ impl Placement {
     fn settle(options: PlacementOptions) -> anyhow::Result<Placement> {
         let PlacementOptions { labels, down_after, split_size, gc_retention } = options;
         let defaults = node::Rules::default();
-        let known = &defaults.spread_over;
+        let known_labels = &defaults.spread_over;
         let mut by_name = BTreeMap::new();
         for text in &labels.unwrap_or_default() {
             let (key, value) = text.split_once('=').with_context(|| format!("--labels {text:?} is not KEY=VALUE"))?;
-            ensure!(known.iter().any(|k| k == key), "--labels {key:?}: the labels are {}", known.join(", "));
+            ensure!(
+                known_labels.iter().any(|k| k == key),
+                "--labels {key:?}: the labels are {}",
+                known_labels.join(", ")
+            );
             ensure!(!value.is_empty(), "--labels {text:?} has no value");
             by_name.insert(key.to_string(), value.to_string());
         }

@@ -113,17 +113,21 @@ impl Budget {
     }
     /// Returns the memory limits of one node's column blocks, row cache and index of recent writes.
     pub fn caches(self) -> kv::CacheLimits {
-        let own = self.bytes / self.nodes;
+        let node_bytes = self.bytes / self.nodes;
         kv::CacheLimits {
-            blocks: kv::BlockLimits { memory_bytes: own / 4, ..Default::default() },
-            rows: kv::RowCacheLimits { memory_bytes: own / 16, ..Default::default() },
-            feed: kv::FeedLimits { memory_bytes: own / 64, ..Default::default() },
+            blocks: kv::BlockLimits { memory_bytes: node_bytes / 4, ..Default::default() },
+            rows: kv::RowCacheLimits { memory_bytes: node_bytes / 16, ..Default::default() },
+            feed: kv::FeedLimits { memory_bytes: node_bytes / 64, ..Default::default() },
         }
     }
     /// The sizes of one node's RocksDB block cache and memtables.
     pub fn rocks(self) -> RocksOptions {
-        let (own, default) = (self.bytes / self.nodes, RocksOptions::default());
-        RocksOptions { block_cache_bytes: own / 8, memtable_bytes: default.memtable_bytes.min(own / 32), ..default }
+        let (node_bytes, default) = (self.bytes / self.nodes, RocksOptions::default());
+        RocksOptions {
+            block_cache_bytes: node_bytes / 8,
+            memtable_bytes: default.memtable_bytes.min(node_bytes / 32),
+            ..default
+        }
     }
     /// The memory budget for large protocol messages from one node's SQL clients, in bytes.
     pub fn messages(self) -> usize {

@@ -13,14 +13,14 @@ use crate::{memory, process::Server, replication_status, storage::Storage};
 
 /// Renders the metrics of a node. PD's node adds those of the cluster's replication and backups, if it can read them.
 pub async fn scrape(server: &Server) -> String {
-    let look = Scrape::default();
+    let scrape = Scrape::default();
     if let Some(gateway) = server.sql_listener.gateway().filter(|_| server.node.pd_counts().is_some()) {
         match replication_status::fetch(gateway).await {
-            Ok(status) => replication(&look, &status),
+            Ok(status) => replication(&scrape, &status),
             Err(error) => tracing::debug!(%error, "the metrics of replication are left out"),
         }
     }
-    render(look, server)
+    render(scrape, server)
 }
 
 /// Renders the metrics that a node has without asking others.
@@ -28,25 +28,25 @@ pub fn exposition(server: &Server) -> String {
     render(Scrape::default(), server)
 }
 
-fn render(look: Scrape, server: &Server) -> String {
-    process(&look, server);
-    statements(&look, server);
-    storage(&look, server);
-    links(&look, &server.node.links());
-    damage(&look, server);
+fn render(scrape: Scrape, server: &Server) -> String {
+    process(&scrape, server);
+    statements(&scrape, server);
+    storage(&scrape, server);
+    links(&scrape, &server.node.links());
+    damage(&scrape, server);
     if let Some(counts) = server.node.pd_counts() {
-        pd(&look, &counts);
+        pd(&scrape, &counts);
     }
     if let Some(counts) = server.node.verify_counts() {
-        verified(&look, &counts);
+        verified(&scrape, &counts);
     }
     if let Some(counts) = server.node.gc_counts() {
-        collected(&look, &counts);
+        collected(&scrape, &counts);
     }
     if let Some(counts) = server.node.past_reads() {
-        past(&look, counts);
+        past(&scrape, counts);
     }
-    let mut families = look.0.gather();
+    let mut families = scrape.0.gather();
     families.extend(server.sql_listener.counters().statement_seconds.collect());
     if server.node.store().is_some() {
         families.extend(server.node.store_handle().metrics().gather());
@@ -64,99 +64,99 @@ fn render(look: Scrape, server: &Server) -> String {
     })
 }
 
-fn process(look: &Scrape, server: &Server) {
+fn process(scrape: &Scrape, server: &Server) {
     let counters = server.sql_listener.counters();
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-    look.gauge("up", "1 when /readyz says that the node serves.", server.readiness().is_ok().into());
-    look.gauge("memory_limit_bytes", "The value of --memory.", server.settings.memory.bytes() as u64);
-    look.gauge(
+    scrape.gauge("up", "1 when /readyz says that the node serves.", server.readiness().is_ok().into());
+    scrape.gauge("memory_limit_bytes", "The value of --memory.", server.settings.memory.bytes() as u64);
+    scrape.gauge(
         "memory_resident_bytes",
         "Resident memory of the process, without files.",
         memory::resident_bytes() as u64,
     );
-    look.gauge(
+    scrape.gauge(
         "column_block_bytes",
         "Memory of the column blocks.",
         server.node.kv_service().map_or(0, kv::Service::block_bytes) as u64,
     );
-    look.gauge(
+    scrape.gauge(
         "vector_graph_bytes",
         "Memory of the graphs of vector indexes.",
         server.node.kv_service().map_or(0, kv::Service::graph_bytes) as u64,
     );
-    look.gauge(
+    scrape.gauge(
         "row_cache_bytes",
         "Memory of the row cache.",
         server.node.kv_service().map_or(0, kv::Service::row_cache_bytes) as u64,
     );
-    look.counter(
+    scrape.counter(
         "write_delay_milliseconds_total",
         "Time by which writes were delayed because compaction or a follower was behind.",
         server.node.kv_service().map_or(0, kv::Service::write_delay_ms),
     );
     if let Some(subject) = server.tls.as_ref().and_then(|tls| tls.subject()) {
-        look.gauge("certificate_expiry_timestamp_seconds", "When node.crt expires.", subject.expires as u64);
+        scrape.gauge("certificate_expiry_timestamp_seconds", "When node.crt expires.", subject.expires as u64);
     }
-    look.gauge("sql_sessions", "Open sessions.", server.sql_listener.open_sessions() as u64);
-    look.counter("sql_connections_total", "Connections accepted.", load(&counters.connections));
-    look.counter("sql_statements_total", "Query and Execute messages.", load(&counters.statements));
-    look.counter("sql_errors_total", "Statements that failed.", load(&counters.errors));
-    look.counter("raft_messages_dropped_total", "Raft messages that found no room.", server.streams.dropped());
-    look.gauge("background_tasks", "Background tasks that run.", server.tasks.len() as u64);
+    scrape.gauge("sql_sessions", "Open sessions.", server.sql_listener.open_sessions() as u64);
+    scrape.counter("sql_connections_total", "Connections accepted.", load(&counters.connections));
+    scrape.counter("sql_statements_total", "Query and Execute messages.", load(&counters.statements));
+    scrape.counter("sql_errors_total", "Statements that failed.", load(&counters.errors));
+    scrape.counter("raft_messages_dropped_total", "Raft messages that found no room.", server.streams.dropped());
+    scrape.gauge("background_tasks", "Background tasks that run.", server.tasks.len() as u64);
 }
 
-fn statements(look: &Scrape, server: &Server) {
+fn statements(scrape: &Scrape, server: &Server) {
     let (counters, gateway) = (server.sql_listener.counters(), server.sql_listener.gateway());
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-    look.gauge("sql_sessions_limit", "The value of --max-connections.", server.settings.max_connections as u64);
-    look.counter("sql_connections_refused_total", "Logins that were refused.", load(&counters.refused_connections));
+    scrape.gauge("sql_sessions_limit", "The value of --max-connections.", server.settings.max_connections as u64);
+    scrape.counter("sql_connections_refused_total", "Logins that were refused.", load(&counters.refused_connections));
     let help = "Statements that the server ran again after a conflict.";
-    look.counter("sql_retries_total", help, gateway.map_or(0, |gateway| gateway.retries()));
+    scrape.counter("sql_retries_total", help, gateway.map_or(0, |gateway| gateway.retries()));
     let plan_bytes = server.sql_listener.sql_node.get().map_or(0, |node| node.plan_cache_bytes());
-    look.gauge("plan_cache_bytes", "Estimated memory of the plan cache.", plan_bytes as u64);
-    look.counter("sql_conflicts_total", "Statements that failed with 40001 or 40P01.", load(&counters.conflicts));
+    scrape.gauge("plan_cache_bytes", "Estimated memory of the plan cache.", plan_bytes as u64);
+    scrape.counter("sql_conflicts_total", "Statements that failed with 40001 or 40P01.", load(&counters.conflicts));
     if let Some(waits) = server.node.kv_service().map(kv::Service::lock_wait_counts) {
         let ended = [(vec!["granted"], load(&waits.granted)), (vec!["deadlock"], load(&waits.deadlocks))];
-        look.counters("lock_waits_total", "Waits in this store's lock queues that have ended.", &["outcome"], &ended);
+        scrape.counters("lock_waits_total", "Waits in this store's lock queues that have ended.", &["outcome"], &ended);
         let seconds = Counter::with_opts(opts("lock_wait_seconds_total", "Time spent in this store's lock queues."));
-        look.enter(seconds, |seconds| seconds.inc_by(load(&waits.waited_us) as f64 / 1e6));
+        scrape.enter(seconds, |seconds| seconds.inc_by(load(&waits.waited_us) as f64 / 1e6));
     }
 }
 
-fn storage(look: &Scrape, server: &Server) {
+fn storage(scrape: &Scrape, server: &Server) {
     let (disk, version) = (server.node.disk_space(), server.node.version());
-    look.gauge("disk_capacity_bytes", "Size of the data directory's file system.", disk.capacity_bytes);
-    look.gauge("disk_available_bytes", "Free space of the data directory's file system.", disk.available_bytes);
-    look.gauges(
+    scrape.gauge("disk_capacity_bytes", "Size of the data directory's file system.", disk.capacity_bytes);
+    scrape.gauge("disk_available_bytes", "Free space of the data directory's file system.", disk.available_bytes);
+    scrape.gauges(
         "build_info",
         "Always 1; the label is the release.",
         &["release"],
         &[(vec![&version.build().release], 1)],
     );
-    look.gauge("cluster_version", "The active cluster version.", version.current().active.into());
-    look.gauge(
+    scrape.gauge("cluster_version", "The active cluster version.", version.current().active.into());
+    scrape.gauge(
         "build_cluster_version",
         "The highest cluster version of this build.",
         version.build().max_version.into(),
     );
     for statistic in server.node.engine_statistics() {
         let values = Vec::from_iter(statistic.values.iter().map(|(family, value)| (vec![*family], *value)));
-        look.gauges(statistic.name, statistic.help, &["cf"], &values);
+        scrape.gauges(statistic.name, statistic.help, &["cf"], &values);
     }
 }
 
-fn links(look: &Scrape, links: &[node::links::LinkStatus]) {
+fn links(scrape: &Scrape, links: &[node::links::LinkStatus]) {
     let stores = Vec::from_iter(links.iter().map(|link| link.peer.0.to_string()));
     let labelled = || stores.iter().map(|store| vec![store.as_str()]).zip(links);
     let relayed = Vec::from_iter(labelled().map(|(store, link)| (store, u64::from(link.relay.is_some()))));
-    look.gauges(
+    scrape.gauges(
         "link_relayed",
         "1 while the link to a store is down or slow, and a peer relays.",
         &["store"],
         &relayed,
     );
     let latencies = labelled().map(|(store, link)| (store, link.latency.map(|latency| latency.as_secs_f64())));
-    look.seconds(
+    scrape.seconds(
         "link_latency_seconds",
         "Mean round trip of the direct link, unless it is down.",
         &["store"],
@@ -164,23 +164,23 @@ fn links(look: &Scrape, links: &[node::links::LinkStatus]) {
     );
 }
 
-fn damage(look: &Scrape, server: &Server) {
+fn damage(scrape: &Scrape, server: &Server) {
     let Storage { damage, data_dir, scrubber, .. } = &server.storage;
     let help = "1 from the discovery of a damaged file until the store's replicas are rebuilt.";
-    look.gauge("store_damaged", help, (damage.is_set() || server.node.is_rebuilding()).into());
+    scrape.gauge("store_damaged", help, (damage.is_set() || server.node.is_rebuilding()).into());
     let last = data_dir.last_quarantine().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
     let help = "When this node last replaced a damaged store; 0 if it never has.";
-    look.gauge("store_replaced_timestamp_seconds", help, last.map_or(0, |time| time.as_secs()));
+    scrape.gauge("store_replaced_timestamp_seconds", help, last.map_or(0, |time| time.as_secs()));
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-    look.counter("scrub_bytes_total", "Bytes that the scrubber has verified.", load(&scrubber.counts.bytes));
-    look.counter("scrub_passes_total", "The scrubber's passes over all files.", load(&scrubber.counts.passes));
+    scrape.counter("scrub_bytes_total", "Bytes that the scrubber has verified.", load(&scrubber.counts.bytes));
+    scrape.counter("scrub_passes_total", "The scrubber's passes over all files.", load(&scrubber.counts.passes));
 }
 
-fn pd(look: &Scrape, counts: &pd::Counts) {
-    look.gauge("pd_regions", "Regions of the cluster.", counts.regions);
-    look.gauge("pd_regions_without_leader", "Regions that have no leader.", counts.regions_without_leader);
+fn pd(scrape: &Scrape, counts: &pd::Counts) {
+    scrape.gauge("pd_regions", "Regions of the cluster.", counts.regions);
+    scrape.gauge("pd_regions_without_leader", "Regions that have no leader.", counts.regions_without_leader);
     let help = "Regions with fewer voters on connected stores than their policy asks for.";
-    look.gauge("pd_regions_under_replicated", help, counts.regions_under_replicated);
+    scrape.gauge("pd_regions_under_replicated", help, counts.regions_under_replicated);
     let states = [
         ("up", StoreState::Up),
         ("disconnected", StoreState::Disconnected),
@@ -190,63 +190,64 @@ fn pd(look: &Scrape, counts: &pd::Counts) {
         ("damaged", StoreState::Damaged),
     ];
     let stores = states.map(|(name, state)| (vec![name], counts.stores.get(&state).copied().unwrap_or(0)));
-    look.gauges("pd_stores", "Stores of the cluster by state.", &["state"], &stores);
+    scrape.gauges("pd_stores", "Stores of the cluster by state.", &["state"], &stores);
     let running: Vec<_> = counts.operators_running.iter().map(|(rule, n)| (vec![*rule], *n)).collect();
-    look.gauges("pd_operators_running", "Operators under way.", &["rule"], &running);
+    scrape.gauges("pd_operators_running", "Operators under way.", &["rule"], &running);
     let ended: Vec<_> = counts.operators_ended.iter().map(|((rule, how), n)| (vec![*rule, *how], *n)).collect();
-    look.counters("pd_operators_total", "Operators that ended.", &["rule", "outcome"], &ended);
-    look.counter("pd_timestamp_requests_total", "Requests for timestamps.", counts.timestamp_requests);
-    look.counter("pd_timestamps_total", "Timestamps handed out.", counts.timestamps);
+    scrape.counters("pd_operators_total", "Operators that ended.", &["rule", "outcome"], &ended);
+    scrape.counter("pd_timestamp_requests_total", "Requests for timestamps.", counts.timestamp_requests);
+    scrape.counter("pd_timestamps_total", "Timestamps handed out.", counts.timestamps);
 }
 
-fn replication(look: &Scrape, status: &ReplicationStatus) {
+fn replication(scrape: &Scrape, status: &ReplicationStatus) {
     let ReplicationStatus { slots, subscriptions, backup } = status;
     let counts = SLOT_STATES.map(|state| (vec![state], slots.iter().filter(|slot| slot.state == state).count() as u64));
-    look.gauges("replication_slots", "Replication slots by state.", &["state"], &counts);
+    scrape.gauges("replication_slots", "Replication slots by state.", &["state"], &counts);
     let lags = slots.iter().map(|slot| (vec![&*slot.database, &*slot.name], slot.lag_seconds));
     let help = "Age of the oldest change that a slot's consumer may not have confirmed.";
-    look.seconds("replication_slot_lag_seconds", help, &["database", "slot"], lags);
+    scrape.seconds("replication_slot_lag_seconds", help, &["database", "slot"], lags);
     let count = |state: &str| subscriptions.iter().filter(|subscription| subscription.state == state).count() as u64;
     let counts = SUBSCRIPTION_STATES.map(|state| (vec![state], count(state)));
-    look.gauges("subscriptions", "Subscriptions by state.", &["state"], &counts);
+    scrape.gauges("subscriptions", "Subscriptions by state.", &["state"], &counts);
     let lags = subscriptions.iter().map(|one| (vec![&*one.database, &*one.name], one.lag_seconds));
     let help = "How far a subscription is behind its publisher.";
-    look.seconds("subscription_lag_seconds", help, &["database", "subscription"], lags);
+    scrape.seconds("subscription_lag_seconds", help, &["database", "subscription"], lags);
     let is_failing = backup.as_ref().is_some_and(|backup| backup.error.is_some());
-    look.gauge("backup_failing", "1 while scheduled backups or their change log fail.", is_failing.into());
+    scrape.gauge("backup_failing", "1 while scheduled backups or their change log fail.", is_failing.into());
     let lags = backup.iter().map(|backup| (vec![], backup.lag_seconds));
-    look.seconds("backup_lag_seconds", "Age of the last time that can be restored.", &[], lags);
+    scrape.seconds("backup_lag_seconds", "Age of the last time that can be restored.", &[], lags);
     if let Some(time_ms) = backup.as_ref().and_then(|backup| backup.last_backup_ms) {
-        look.gauge("backup_last_timestamp_seconds", "The time of the newest scheduled backup.", time_ms / 1000);
+        scrape.gauge("backup_last_timestamp_seconds", "The time of the newest scheduled backup.", time_ms / 1000);
     }
 }
 
-fn verified(look: &Scrape, counts: &node::verify::periodic::VerifyCounts) {
+fn verified(scrape: &Scrape, counts: &node::verify::periodic::VerifyCounts) {
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     let values = [
         (vec!["equal"], load(&counts.equal)),
         (vec!["differs"], load(&counts.differs)),
         (vec!["incomplete"], load(&counts.incomplete)),
     ];
-    look.counters("verify_regions_total", "Regions compared by the slow pass.", &["outcome"], &values);
+    scrape.counters("verify_regions_total", "Regions compared by the slow pass.", &["outcome"], &values);
 }
 
-fn collected(look: &Scrape, counts: &node::gc::GcCounts) {
+fn collected(scrape: &Scrape, counts: &node::gc::GcCounts) {
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-    let what = "Old versions and rollback records that this node has had deleted.";
-    look.counter("gc_records_total", what, load(&counts.records));
-    look.counter("gc_sweeps_total", "Walks over a region for old versions.", load(&counts.sweeps));
+    let description = "Old versions and rollback records that this node has had deleted.";
+    scrape.counter("gc_records_total", description, load(&counts.records));
+    scrape.counter("gc_sweeps_total", "Walks over a region for old versions.", load(&counts.sweeps));
 }
 
-fn past(look: &Scrape, counts: &kv::FollowerReads) {
+fn past(scrape: &Scrape, counts: &kv::FollowerReads) {
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     let values = [
         (vec!["served"], load(&counts.served)),
         (vec!["behind"], load(&counts.behind)),
         (vec!["locked"], load(&counts.locked)),
     ];
-    let what = "Requests to read the past from this store, which need not lead; served here, or left to the leader.";
-    look.counters("past_reads_total", what, &["outcome"], &values);
+    let description =
+        "Requests to read the past from this store, which need not lead; served here, or left to the leader.";
+    scrape.counters("past_reads_total", description, &["outcome"], &values);
 }
 
 /// The registry of one scrape. Registration cannot fail, because each metric name is a unique constant of this file.
@@ -256,10 +257,10 @@ struct Scrape(Registry);
 type Values<'a> = [(Vec<&'a str>, u64)];
 
 impl Scrape {
-    fn enter<C: Collector + 'static>(&self, made: prometheus::Result<C>, fill: impl FnOnce(&C)) {
-        let made = made.expect("a name that is valid");
-        fill(&made);
-        self.0.register(Box::new(made)).expect("a name that is there once");
+    fn enter<C: Collector + 'static>(&self, result: prometheus::Result<C>, fill: impl FnOnce(&C)) {
+        let metric = result.expect("a name that is valid");
+        fill(&metric);
+        self.0.register(Box::new(metric)).expect("a name that is there once");
     }
 
     fn gauge(&self, name: &str, help: &str, value: u64) {
@@ -315,9 +316,9 @@ mod tests {
             timestamps: 90,
             ..Default::default()
         };
-        let look = Scrape::default();
-        pd(&look, &counts);
-        let text = TextEncoder::new().encode_to_string(&look.0.gather()).expect("text");
+        let scrape = Scrape::default();
+        pd(&scrape, &counts);
+        let text = TextEncoder::new().encode_to_string(&scrape.0.gather()).expect("text");
         for line in [
             "flaredb_pd_operators_running{rule=\"balance-region\"} 2",
             "flaredb_pd_operators_total{outcome=\"done\",rule=\"admin\"} 3",

@@ -47,9 +47,9 @@ impl PowerFailure {
     /// clears it.
     pub fn suffer(&self, fault: Option<&str>) {
         // Write a temporary file and rename it, so that the node's process never reads a partial file.
-        let made = self.fault.with_extension("next");
+        let next_path = self.fault.with_extension("next");
         match fault {
-            Some(fault) => fs::write(&made, fault).and_then(|()| fs::rename(&made, &self.fault)),
+            Some(fault) => fs::write(&next_path, fault).and_then(|()| fs::rename(&next_path, &self.fault)),
             None => fs::remove_file(&self.fault),
         }
         .expect("our own file");
@@ -70,15 +70,15 @@ impl PowerFailure {
         let mut inodes = BTreeMap::<u64, (PathBuf, u64)>::new();
         for path in files_under(data_dir) {
             let bytes = synced.get(&path).copied().unwrap_or(0);
-            let (_, kept) = inodes.entry(fs::metadata(&path).expect("a file").ino()).or_insert((path, 0));
-            *kept = bytes.max(*kept);
+            let (_, synced_length) = inodes.entry(fs::metadata(&path).expect("a file").ino()).or_insert((path, 0));
+            *synced_length = bytes.max(*synced_length);
         }
         let mut lost = 0;
-        for (path, kept) in inodes.into_values() {
+        for (path, synced_length) in inodes.into_values() {
             let size = fs::metadata(&path).expect("a file").len();
-            if kept < size {
-                lost += size - kept;
-                File::options().write(true).open(&path).and_then(|f| f.set_len(kept)).expect("our own file");
+            if synced_length < size {
+                lost += size - synced_length;
+                File::options().write(true).open(&path).and_then(|f| f.set_len(synced_length)).expect("our own file");
             }
         }
         lost

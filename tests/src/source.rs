@@ -49,14 +49,14 @@ impl SourceFile {
     /// Returns the file's text without its inline `#[cfg(test)] mod … { … }`. This relies on rustfmt, which makes such
     /// a module start and end at column 0.
     pub fn without_inline_tests(&self) -> String {
-        let mut kept = String::new();
+        let mut stripped = String::new();
         let mut lines = self.text.lines().peekable();
         while let Some(line) = lines.next() {
             let opens = line == "#[cfg(test)]"
                 && lines.peek().is_some_and(|next| next.starts_with("mod ") && next.ends_with('{'));
             if !opens {
-                kept.push_str(line);
-                kept.push('\n');
+                stripped.push_str(line);
+                stripped.push('\n');
                 continue;
             }
             for inner in lines.by_ref() {
@@ -65,7 +65,7 @@ impl SourceFile {
                 }
             }
         }
-        kept
+        stripped
     }
 
     /// Returns the file's code, without its inline tests. Comments, strings and character literals are replaced by

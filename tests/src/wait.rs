@@ -44,7 +44,7 @@ impl Pacer {
 }
 
 /// Polls `probe` until it returns `Ok`. After `limit`, panics with `what` and the last error.
-pub async fn until<T, F>(what: &str, limit: Duration, mut probe: impl FnMut() -> F) -> T
+pub async fn until<T, F>(description: &str, limit: Duration, mut probe: impl FnMut() -> F) -> T
 where
     F: Future<Output = anyhow::Result<T>>,
 {
@@ -59,7 +59,7 @@ where
         match timeout_at(deadline, attempt).await {
             Ok(Ok(value)) => return value,
             Ok(Err(error)) => last = format!("{error:#}"),
-            Err(_) => panic!("{what}: not within {limit:?}; last: {last}"),
+            Err(_) => panic!("{description}: not within {limit:?}; last: {last}"),
         }
     }
 }

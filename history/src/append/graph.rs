@@ -65,9 +65,9 @@ impl<'a> Graph<'a> {
         graph
     }
 
-    fn add(&mut self, from: u32, to: u32, why: DependencyKind, (key, value): (u64, u64)) {
+    fn add(&mut self, from: u32, to: u32, kind: DependencyKind, (key, value): (u64, u64)) {
         if from != to {
-            self.edges[from as usize].push(Edge { to, why, key, value });
+            self.edges[from as usize].push(Edge { to, why: kind, key, value });
         }
     }
 
@@ -119,9 +119,9 @@ impl<'a> Graph<'a> {
             let transaction = &self.versions.transactions[at];
             sessions.entry(transaction.session).or_default().push((transaction.invoked_ns, v as u32));
         }
-        for mut one in sessions.into_values() {
-            one.sort_unstable();
-            for pair in one.windows(2) {
+        for mut session in sessions.into_values() {
+            session.sort_unstable();
+            for pair in session.windows(2) {
                 let (from, to) = (pair[0].1, pair[1].1);
                 // Add no session-order edge from a transaction with an unknown outcome: it may have taken effect after
                 // the session's next transaction.
@@ -192,7 +192,7 @@ impl<'a> Graph<'a> {
     fn reason(&self, from: u32, to: u32, edge: Edge) -> String {
         let name = |v: u32| format!("T{}", self.transactions[v as usize]);
         let (a, b, key, value) = (name(from), name(to), edge.key, edge.value);
-        let why = match edge.why {
+        let reason = match edge.why {
             DependencyKind::WriteWrite => {
                 let list = self.versions.lists().find(|(k, _)| *k == key).map_or(&[][..], |(_, list)| list);
                 let upto = list.iter().position(|&v| v == value).unwrap_or(list.len());
@@ -209,6 +209,6 @@ impl<'a> Graph<'a> {
                 self.transaction(to).invoked_ns
             ),
         };
-        format!("{a} → {b} {why}")
+        format!("{a} → {b} {reason}")
     }
 }

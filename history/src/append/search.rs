@@ -45,8 +45,8 @@ const AFTER_READ_WRITE: u32 = 1;
 const AFTER_TIME: u32 = 2;
 const STATES: u32 = 3;
 
-fn order_of(why: DependencyKind) -> Order {
-    match why {
+fn order_of(kind: DependencyKind) -> Order {
+    match kind {
         DependencyKind::Process => Order::Process,
         DependencyKind::Realtime => Order::Realtime,
         _ => Order::Data,
@@ -258,13 +258,13 @@ pub(super) fn cycles(graph: &Graph<'_>) -> Vec<Anomaly> {
     if components.is_empty() {
         return anomalies;
     }
-    let mut told: Vec<(Rule, Order, HashSet<u32>)> = Vec::new();
+    let mut reported: Vec<(Rule, Order, HashSet<u32>)> = Vec::new();
     for order in ORDERS {
         for rule in RULES {
             let walk = Walk { graph, rule, order, within: &within };
             let mut circles = 0;
             for component in walk.components() {
-                let is_told = told.iter().any(|(worse, less, members)| {
+                let is_told = reported.iter().any(|(worse, less, members)| {
                     *worse <= rule && *less <= order && component.iter().any(|&n| members.contains(&walk.vertex(n)))
                 });
                 let circle = if is_told || circles == CIRCLES_MAX { Vec::new() } else { walk.circle(&component) };
@@ -272,7 +272,7 @@ pub(super) fn cycles(graph: &Graph<'_>) -> Vec<Anomaly> {
                     continue;
                 }
                 circles += 1;
-                told.push((rule, order, circle.iter().map(|&(v, _)| v).collect()));
+                reported.push((rule, order, circle.iter().map(|&(v, _)| v).collect()));
                 anomalies.push(anomaly(graph, &circle));
             }
         }
@@ -284,11 +284,11 @@ pub(super) fn cycles(graph: &Graph<'_>) -> Vec<Anomaly> {
 /// rule that found the cycle.
 fn anomaly(graph: &Graph<'_>, circle: &[(u32, Edge)]) -> Anomaly {
     let order = circle.iter().map(|(_, edge)| order_of(edge.why)).max().unwrap_or(Order::Data);
-    let why = |n: usize| circle[n % circle.len()].1.why;
-    let anti: Vec<usize> = (0..circle.len()).filter(|&n| why(n) == DependencyKind::ReadWrite).collect();
-    let before = |&n: &usize| why(n + circle.len() - 1);
+    let reason = |n: usize| circle[n % circle.len()].1.why;
+    let anti: Vec<usize> = (0..circle.len()).filter(|&n| reason(n) == DependencyKind::ReadWrite).collect();
+    let before = |&n: &usize| reason(n + circle.len() - 1);
     let kind = match anti.len() {
-        0 if (0..circle.len()).any(|n| why(n) == DependencyKind::WriteRead) => Kind::G1c,
+        0 if (0..circle.len()).any(|n| reason(n) == DependencyKind::WriteRead) => Kind::G1c,
         0 => Kind::G0,
         _ if anti.iter().all(|n| order_of(before(n)) != Order::Data) => Kind::StaleRead,
         1 => Kind::GSingle,

@@ -38,9 +38,9 @@ impl<'a> Versions<'a> {
         let happened = happened(transactions, &appenders);
         let mut longest: BTreeMap<u64, (usize, &[u64])> = BTreeMap::new();
         for (at, key, values) in reads(transactions, &happened) {
-            let known = longest.entry(key).or_insert((at, values));
-            if values.len() > known.1.len() {
-                *known = (at, values);
+            let longest_read = longest.entry(key).or_insert((at, values));
+            if values.len() > longest_read.1.len() {
+                *longest_read = (at, values);
             }
         }
         let seen: HashSet<Element> =
@@ -88,8 +88,9 @@ impl<'a> Versions<'a> {
 
     /// Returns `read` without the reader's own appends at its end.
     pub(super) fn found(&self, reader: usize, key: u64, read: &'a [u64]) -> &'a [u64] {
-        let own = read.iter().rev().take_while(|&&value| self.appenders.get(&(key, value)) == Some(&reader)).count();
-        &read[..read.len() - own]
+        let own_appends =
+            read.iter().rev().take_while(|&&value| self.appenders.get(&(key, value)) == Some(&reader)).count();
+        &read[..read.len() - own_appends]
     }
 
     /// Returns the anomalies that show in the reads alone, without the dependency graph.
@@ -228,12 +229,12 @@ fn happened(transactions: &[Transaction], appenders: &HashMap<Element, usize>) -
 
 /// Checks that every read ends with the transaction's own earlier appends. Describes the first read that does not.
 fn own_writes_missing(transaction: &Transaction) -> Option<String> {
-    let mut own: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
+    let mut own_writes: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
     for operation in &transaction.operations {
         match operation {
-            Operation::Append(key, value) => own.entry(*key).or_default().push(*value),
+            Operation::Append(key, value) => own_writes.entry(*key).or_default().push(*value),
             Operation::List(key, values) => {
-                let expected = own.get(key).map_or(&[][..], Vec::as_slice);
+                let expected = own_writes.get(key).map_or(&[][..], Vec::as_slice);
                 if !values.ends_with(expected) {
                     return Some(format!(
                         "key {key} was {}, it should end in the transaction's own {}",

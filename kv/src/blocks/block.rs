@@ -134,21 +134,23 @@ impl Block {
         &self,
         read: &BlockRead<'_>,
         part: &KeyRange,
-        (spec, wanted): (&Bytes, &[Interval]),
+        (spec, intervals): (&Bytes, &[Interval]),
         layer: &DeltaLayer,
     ) -> Result<(ScanChunk, u64), MvccError> {
         let mut pieces = self.pieces(part, layer);
-        if self.rules_out(wanted) {
+        if self.rules_out(intervals) {
             pieces.retain(|piece| matches!(piece, BlockSlice::Newer(..)));
         }
         self.assemble(read.scan, spec, &pieces).map_err(MvccError::Pushdown)
     }
 
     /// Returns whether the block's min/max statistics show that no row can match the column ranges `wanted`.
-    pub fn rules_out(&self, wanted: &[Interval]) -> bool {
-        wanted.iter().any(|wanted| {
-            let held = self.statistics.iter().find(|held| held.column == wanted.column);
-            held.is_some_and(|held| held.greatest < wanted.least || wanted.greatest < held.least)
+    pub fn rules_out(&self, intervals: &[Interval]) -> bool {
+        intervals.iter().any(|interval| {
+            let statistics = self.statistics.iter().find(|statistics| statistics.column == interval.column);
+            statistics.is_some_and(|held_statistics| {
+                held_statistics.greatest < interval.least || interval.greatest < held_statistics.least
+            })
         })
     }
 
@@ -194,9 +196,9 @@ impl Block {
         spec: &Bytes,
         pieces: &[BlockSlice<'_>],
     ) -> Result<(ScanChunk, u64), String> {
-        let kept = scan.project(&self.columns, &self.spec, spec)?;
+        let projected = scan.project(&self.columns, &self.spec, spec)?;
         if matches!(pieces, [BlockSlice::Kept(rows)] if rows.len() == self.keys.len()) {
-            return Ok((kept, self.keys.len() as u64));
+            return Ok((projected, self.keys.len() as u64));
         }
         let (mut sink, mut newer, mut slices) = (scan.start(spec)?, 0, Vec::with_capacity(pieces.len()));
         for piece in pieces {
@@ -210,6 +212,6 @@ impl Block {
             });
         }
         let rows = slices.iter().map(|(_, rows)| rows.len() as u64).sum();
-        Ok((scan.splice(&[kept, sink.finish()?], &slices)?, rows))
+        Ok((scan.splice(&[projected, sink.finish()?], &slices)?, rows))
     }
 }

@@ -187,8 +187,8 @@ impl Step {
             self.backoff = Backoff::LOCK;
         } else if !is_cleared && (!broadcasts || !round.locks.is_empty()) {
             let owner = round.locks.keys().next().copied().unwrap_or_default();
-            let why = format!("the change feed waits for the locks of transaction {owner}");
-            self.client.pause(&mut self.backoff, Duration::ZERO, deadline, &why).await?;
+            let reason = format!("the change feed waits for the locks of transaction {owner}");
+            self.client.pause(&mut self.backoff, Duration::ZERO, deadline, &reason).await?;
         }
         Ok(())
     }

@@ -42,17 +42,17 @@ impl Client {
     }
 
     async fn store_ids(&self) -> Result<Vec<StoreId>, Error> {
-        let asked = self.inner.clock.now();
+        let requested_at = self.inner.clock.now();
         let stores = self.inner.pd.stores().await?.into_iter();
         let stores = Vec::from_iter(stores.filter_map(|StoreStatus { store, .. }| Some(StoreId(store?.id))));
-        *self.inner.stores.lock() = Some((stores.clone(), asked));
+        *self.inner.stores.lock() = Some((stores.clone(), requested_at));
         Ok(stores)
     }
 
     /// Returns the ids of the cluster's stores, from a list that is at most `age` old.
     pub(super) async fn recent_stores(&self, age: Duration) -> Result<Vec<StoreId>, Error> {
-        let known = self.inner.stores.lock().clone();
-        match known.filter(|(_, asked)| self.inner.clock.now().since(*asked) < age) {
+        let known_stores = self.inner.stores.lock().clone();
+        match known_stores.filter(|(_, fetched_at)| self.inner.clock.now().since(*fetched_at) < age) {
             Some((stores, _)) => Ok(stores),
             None => self.store_ids().await,
         }

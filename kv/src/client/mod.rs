@@ -219,8 +219,8 @@ impl Client {
 
     /// Begins a transaction with a current snapshot.
     pub async fn begin(&self) -> Result<Txn, Error> {
-        let known = self.known_reads();
-        Ok(Txn::new(self.clone(), self.timestamp().await?, known))
+        let known_reads = self.known_reads();
+        Ok(Txn::new(self.clone(), self.timestamp().await?, known_reads))
     }
 
     /// Begins a transaction without waiting for PD, by using a prefetched start timestamp ([`Pd::spare_timestamp`]).
@@ -301,14 +301,14 @@ impl Client {
 
     /// Returns a timestamp above every one that PD issued before the call.
     pub async fn timestamp(&self) -> Result<Timestamp, Error> {
-        let asked = self.inner.clock.now();
+        let requested_at = self.inner.clock.now();
         let ts = self.inner.pd.timestamp().await?;
         let mut recent = self.inner.recent.lock();
         if recent.0 == Timestamp::ZERO {
             self.inner.conflicts.note_first_timestamp(ts);
         }
         if ts > recent.0 {
-            *recent = (ts, asked);
+            *recent = (ts, requested_at);
         }
         Ok(ts)
     }

@@ -127,7 +127,7 @@ impl RegionMap {
             .filter(|(_, e)| e.region.range.intersect(&region.range).is_some())
             .map(|(start, _)| start.clone())
             .collect();
-        let mut kept = (leader, term, 0);
+        let mut leadership = (leader, term, 0);
         let mut silent = None;
         for start in &overlapping {
             let old = &self.by_start[start];
@@ -137,13 +137,13 @@ impl RegionMap {
                 return;
             }
             if old.region.id == region.id && (leader.is_none() || old.term > term) {
-                kept = (old.leader.filter(|&s| region.peer_on(s).is_some()), old.term, old.guess);
+                leadership = (old.leader.filter(|&s| region.peer_on(s).is_some()), old.term, old.guess);
             }
         }
         for start in overlapping {
             silent = self.by_start.remove(&start).filter(|old| old.region.id == region.id).and_then(|old| old.silent);
         }
-        let (leader, term, guess) = kept;
+        let (leader, term, guess) = leadership;
         let region = Arc::new(region);
         let entry = Entry { region, leader, term, guess, misses: 0, silent };
         self.by_start.insert(entry.region.range.start.clone(), entry);
@@ -217,10 +217,10 @@ impl RegionMap {
     }
 
     fn set_leader(&mut self, route: &Route, leader: StoreId, term: Term) -> RetryDecision {
-        let asked = route.store;
+        let asked_store = route.store;
         let Some(entry) = self.entry_of(route) else { return RetryDecision::Retry };
         // A lagging follower may name a former leader, so ignore hints from older terms.
-        if term < entry.term || leader == asked || entry.region.peer_on(leader).is_none() {
+        if term < entry.term || leader == asked_store || entry.region.peer_on(leader).is_none() {
             self.miss(route);
             return RetryDecision::Pause(0);
         }
@@ -234,7 +234,7 @@ impl RegionMap {
             }
             entry.silent = None;
         }
-        let news = entry.leader != Some(leader) || entry.leader == Some(asked);
+        let news = entry.leader != Some(leader) || entry.leader == Some(asked_store);
         entry.leader = Some(leader);
         entry.term = term;
         if news { RetryDecision::Retry } else { RetryDecision::Pause(0) }
@@ -249,7 +249,7 @@ impl RegionMap {
         entry.leader = None;
         entry.misses += 1;
         let candidates: Vec<StoreId> = entry.candidates().collect();
-        let next = candidates.iter().position(|&s| s == route.store).map_or(entry.guess, |asked| asked + 1);
+        let next = candidates.iter().position(|&s| s == route.store).map_or(entry.guess, |candidate| candidate + 1);
         entry.guess = next % candidates.len().max(1);
         if entry.misses >= ROUNDS_BEFORE_LOOKUP * entry.region.peers.len().max(1) {
             self.forget(route);

@@ -95,13 +95,13 @@ impl Txn {
     pub async fn reinserted_in(&self, range: &KeyRange) -> Result<Vec<ReinsertedKey>, Error> {
         let (keys, mut found) = (Vec::from_iter(self.state()?.reinserted.visible_in(range)), Vec::new());
         for (key, deleted_at, deleted) in keys {
-            let own = match self.own(&key) {
+            let own_value = match self.own(&key) {
                 // This transaction's write may already be at the store. To read only that write, read at the timestamp
                 // of the delete, when the key had no committed value.
                 None if self.has_spilled() => self.asking().read_at(key.clone(), self.at(deleted_at)).await?,
-                own => own.flatten(),
+                own_value => own_value.flatten(),
             };
-            found.push(ReinsertedKey { key, deleted, own });
+            found.push(ReinsertedKey { key, deleted, own: own_value });
         }
         Ok(found)
     }

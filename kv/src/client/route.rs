@@ -58,11 +58,14 @@ impl Client {
         backoff: &mut Backoff,
         least: Duration,
         deadline: Deadline,
-        why: &str,
+        reason: &str,
     ) -> Result<(), Error> {
         let pause = backoff.next(&self.inner.jitter).max(least);
         if self.remaining(deadline) <= pause {
-            return Err(Error::Unavailable(format!("gave up after {:?}: {why}", self.inner.config.operation_timeout)));
+            return Err(Error::Unavailable(format!(
+                "gave up after {:?}: {reason}",
+                self.inner.config.operation_timeout
+            )));
         }
         self.inner.clock.sleep(pause).await;
         Ok(())
@@ -76,15 +79,15 @@ impl Client {
                 return Ok(route);
             }
             let looked_up = self.inner.pd.region_of(key).await.map_err(|e| e.to_string());
-            let why = match looked_up.and_then(|status| self.learn(status)) {
+            let reason = match looked_up.and_then(|status| self.learn(status)) {
                 Ok(()) => match self.inner.regions.read().locate(key) {
                     Some(route) => return Ok(route),
                     // The cache has rejected PD's region as outdated: PD has not yet heard of a recent split.
                     None => "PD's picture of the region is older than this node's".to_string(),
                 },
-                Err(why) => why,
+                Err(reason) => reason,
             };
-            self.pause(&mut backoff, Duration::ZERO, deadline, &why).await?;
+            self.pause(&mut backoff, Duration::ZERO, deadline, &reason).await?;
         }
     }
 
@@ -166,8 +169,8 @@ impl Client {
         match self.inner.rpc.call(route.store, request).await {
             Ok(mut reply) => match reply.response.region_error.take() {
                 None => {
-                    if let Some(told) = reply.response.newest_reads.take() {
-                        self.learn_reads(route.store, told);
+                    if let Some(newest_reads) = reply.response.newest_reads.take() {
+                        self.learn_reads(route.store, newest_reads);
                     }
                     if !route.known_leader && !reply.response.of_the_past {
                         self.inner.regions.write().on_answer(route);
@@ -176,36 +179,36 @@ impl Client {
                 }
                 Some(error) => self.learn_from(route, error),
             },
-            Err(RpcError::Unreachable(store, why)) => {
+            Err(RpcError::Unreachable(store, reason)) => {
                 self.inner.regions.write().on_silence(route);
-                let why = format!("{}: store {store} is unreachable: {why}", route.region.id);
-                Attempt::Again { pause: Some(Duration::ZERO), why }
+                let reason = format!("{}: store {store} is unreachable: {reason}", route.region.id);
+                Attempt::Again { pause: Some(Duration::ZERO), why: reason }
             }
-            Err(RpcError::Lost(store, why)) => {
+            Err(RpcError::Lost(store, reason)) => {
                 self.inner.regions.write().on_silence(route);
-                Attempt::Lost(format!("{}: no answer from store {store}: {why}", route.region.id))
+                Attempt::Lost(format!("{}: no answer from store {store}: {reason}", route.region.id))
             }
         }
     }
 
-    fn learn_reads(&self, store: StoreId, told: NewestReads) {
-        let mut known = self.inner.newest_reads.lock();
-        if known.get(&store) != Some(&told) {
-            Arc::make_mut(&mut known).insert(store, told);
+    fn learn_reads(&self, store: StoreId, newest_reads: NewestReads) {
+        let mut known_reads = self.inner.newest_reads.lock();
+        if known_reads.get(&store) != Some(&newest_reads) {
+            Arc::make_mut(&mut known_reads).insert(store, newest_reads);
         }
     }
 
     fn learn_from(&self, route: &Route, error: proto::wire::RegionError) -> Attempt {
         let verdict = self.inner.regions.write().on_error(route, &error);
-        let why = format!("{} on {}: {error}", route.region.id, route.store);
+        let reason = format!("{} on {}: {error}", route.region.id, route.store);
         match verdict {
-            RetryDecision::Retry => Attempt::Again { pause: None, why },
-            RetryDecision::Pause(ms) => Attempt::Again { pause: Some(Duration::from_millis(ms)), why },
-            RetryDecision::Unknown => Attempt::Lost(why),
-            RetryDecision::DiskFull => Attempt::Failed(Error::DiskFull(why)),
+            RetryDecision::Retry => Attempt::Again { pause: None, why: reason },
+            RetryDecision::Pause(ms) => Attempt::Again { pause: Some(Duration::from_millis(ms)), why: reason },
+            RetryDecision::Unknown => Attempt::Lost(reason),
+            RetryDecision::DiskFull => Attempt::Failed(Error::DiskFull(reason)),
             // Only this attempt has timed out. The operation's own deadline is checked before the next attempt.
-            RetryDecision::Deadline => Attempt::Again { pause: Some(Duration::ZERO), why },
-            RetryDecision::Fatal => Attempt::Failed(Error::Unavailable(why)),
+            RetryDecision::Deadline => Attempt::Again { pause: Some(Duration::ZERO), why: reason },
+            RetryDecision::Fatal => Attempt::Failed(Error::Unavailable(reason)),
         }
     }
 
@@ -276,9 +279,9 @@ impl Client {
                 self.pause(backoff, least, deadline, &why).await?;
                 Ok(None)
             }
-            Attempt::Lost(why) => {
+            Attempt::Lost(reason) => {
                 backoff.lost();
-                self.pause(backoff, Duration::ZERO, deadline, &why).await?;
+                self.pause(backoff, Duration::ZERO, deadline, &reason).await?;
                 Ok(None)
             }
             Attempt::Failed(error) => Err(error),

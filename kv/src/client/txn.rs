@@ -202,7 +202,7 @@ impl State {
     pub(crate) fn own(&self, key: &[u8], generation: u64) -> BufferLookup {
         match (self.buffer.own(key, generation), &self.spilled) {
             (BufferLookup::Unknown, Some(spilled)) => spilled.own(key, generation),
-            (own, _) => own,
+            (own_write, _) => own_write,
         }
     }
 
@@ -213,7 +213,7 @@ impl State {
             None => here.collect(),
             Some(leaving) => {
                 let mut all: BTreeMap<Bytes, BufferLookup> = leaving.range(range, generation).collect();
-                all.extend(here.filter(|(_, own)| *own != BufferLookup::Unknown));
+                all.extend(here.filter(|(_, own_write)| *own_write != BufferLookup::Unknown));
                 all.into_iter().collect()
             }
         }
@@ -262,8 +262,8 @@ impl Inner {
 impl Txn {
     /// Creates a read-write transaction. `known` must be the result of a `Client::known_reads` call made before
     /// `start_ts` was requested. The commit needs it to be ordered after latest-version reads (`newest.rs`).
-    pub(crate) fn new(client: Client, start_ts: Timestamp, known: Arc<KnownReads>) -> Self {
-        Self::begun(client, start_ts, Some(known), ReadSource::Leader)
+    pub(crate) fn new(client: Client, start_ts: Timestamp, known_reads: Arc<KnownReads>) -> Self {
+        Self::begun(client, start_ts, Some(known_reads), ReadSource::Leader)
     }
 
     /// Creates a read-only transaction at a past timestamp.
@@ -276,14 +276,14 @@ impl Txn {
         let (renewed, state) = (AtomicBool::new(false), Mutex::default());
         let in_use = client.inner.in_use.begin(start_ts);
         let (spilling, twin) = (tokio::sync::Mutex::default(), OnceLock::new());
-        let (read_only, known) = (writes.is_none(), writes.unwrap_or_default());
+        let (read_only, known_writes) = (writes.is_none(), writes.unwrap_or_default());
         let inner = Arc::new(Inner {
             client,
             start_ts,
             first_snapshot: start_ts.0.into(),
             writer_id: start_ts.0.into(),
             writer_count: AtomicU64::new(0),
-            known,
+            known: known_writes,
             begun,
             read_only,
             from,
@@ -428,15 +428,15 @@ impl Txn {
 
     /// Returns the value of `key` at this handle's snapshot, or the transaction's own uncommitted write of it.
     pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        let own = {
+        let own_writes = {
             let mut state = self.inner.state.lock();
-            let own = state.own(key, self.generation());
-            if let (BufferLookup::Unknown, Some(reads)) = (&own, &mut state.reads) {
+            let own_write = state.own(key, self.generation());
+            if let (BufferLookup::Unknown, Some(reads)) = (&own_write, &mut state.reads) {
                 reads.add_key(key, self.read_ts_taken())?;
             }
-            own
+            own_write
         };
-        match own {
+        match own_writes {
             BufferLookup::Value(value) => Ok(Some(value)),
             BufferLookup::Gone => Ok(None),
             BufferLookup::Unknown => {
@@ -462,50 +462,50 @@ impl Txn {
 
     /// The values of several keys, in the order asked; regions are asked in parallel.
     pub async fn get_many(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
-        let own: Vec<BufferLookup> = {
+        let own_writes: Vec<BufferLookup> = {
             let state = self.inner.state.lock();
             keys.iter().map(|key| state.own(key, self.generation())).collect()
         };
-        let mut ask: Vec<Bytes> = keys
+        let mut requested_keys: Vec<Bytes> = keys
             .iter()
-            .zip(&own)
-            .filter(|(_, own)| **own == BufferLookup::Unknown)
+            .zip(&own_writes)
+            .filter(|(_, own_write)| **own_write == BufferLookup::Unknown)
             .map(|(key, _)| key.clone())
             .collect();
-        ask.sort_unstable();
-        ask.dedup();
+        requested_keys.sort_unstable();
+        requested_keys.dedup();
         if let Some(reads) = &mut self.inner.state.lock().reads {
-            ask.iter().try_for_each(|key| reads.add_key(key, self.read_ts_taken()))?;
+            requested_keys.iter().try_for_each(|key| reads.add_key(key, self.read_ts_taken()))?;
         }
-        let found = match ask.is_empty() {
+        let found = match requested_keys.is_empty() {
             true => Vec::new(),
-            false => self.asking().read_many(ask, self.at(self.read_ts().await?)).await?,
+            false => self.asking().read_many(requested_keys, self.at(self.read_ts().await?)).await?,
         };
         if found.len() == keys.len() && found.iter().zip(keys).all(|(pair, key)| pair.key == *key) {
             return Ok(found.into_iter().map(|pair| Some(pair.value)).collect());
         }
         let stored =
             |key: &Bytes| found.binary_search_by(|pair| pair.key.cmp(key)).ok().map(|at| found[at].value.clone());
-        let value = |(key, own)| match own {
+        let value = |(key, own_write)| match own_write {
             BufferLookup::Value(value) => Some(value),
             BufferLookup::Gone => None,
             BufferLookup::Unknown => stored(key),
         };
-        Ok(keys.iter().zip(own).map(value).collect())
+        Ok(keys.iter().zip(own_writes).map(value).collect())
     }
 
     /// Starts a scan of the snapshot, merged with the transaction's writes so far.
     pub fn scan(&self, options: ScanOptions) -> Scan {
-        let (own, recorded, mark) = {
+        let (own_writes, recorded, mark) = {
             let state = self.inner.state.lock();
-            let own = state.own_in(&options.range, self.generation());
+            let own_writes = state.own_in(&options.range, self.generation());
             let mark = self.view().cloned().unwrap_or_else(|| state.buffer.mark());
-            (own, state.reads.is_some(), mark)
+            (own_writes, state.reads.is_some(), mark)
         };
         let reader = recorded.then(|| self.inner.clone());
         let spills = SpillReadView::new(self.inner.clone(), mark);
         let snapshot = (self.snapshot.clone(), self.inner.from);
-        Scan::new(self.asking().into_owned(), snapshot, options, own, reader, spills)
+        Scan::new(self.asking().into_owned(), snapshot, options, own_writes, reader, spills)
     }
 
     /// Starts a scan of the keys in `range` that were written or deleted between the snapshot of `earlier` and this
@@ -600,8 +600,8 @@ impl Txn {
         let state = &mut *state;
         // Skip rows that a large transaction has already sent to the stores. Their row locks were verified at that time
         // (`Txn::guard_spills`).
-        let held = |key: &Bytes| state.spilled.is_none() || state.locks.version(key).is_some();
-        state.guarded.extend(keys.into_iter().filter(|key| held(key) && !state.buffer.is_inserted(key)));
+        let is_locked = |key: &Bytes| state.spilled.is_none() || state.locks.version(key).is_some();
+        state.guarded.extend(keys.into_iter().filter(|key| is_locked(key) && !state.buffer.is_inserted(key)));
     }
 
     /// Releases the locks on `keys`, for rows that turned out not to be needed. Locks taken before `place` stay held.
@@ -781,7 +781,7 @@ impl Txn {
                 let job = self.commit_job(mutations, proven, reads, start_ts.max(newest), options);
                 return Box::pin(commit::run(CommitJob { leader_takes_floor: true, ..job })).await;
             }
-            let (known, floor) = match needs_pd {
+            let (known_reads, floor) = match needs_pd {
                 true => (client.known_reads(), client.timestamp().await?),
                 false => (self.inner.known.clone(), start_ts),
             };
@@ -798,7 +798,7 @@ impl Txn {
                 Box::pin(client.check_rows(start_ts, proven.clone(), client.deadline())).await?;
             }
             let job = self.commit_job(mutations, proven, reads, floor, options);
-            Box::pin(commit::run(CommitJob { only_above_floor, known, ..job })).await
+            Box::pin(commit::run(CommitJob { only_above_floor, known: known_reads, ..job })).await
         })
     }
 

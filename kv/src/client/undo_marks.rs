@@ -100,11 +100,11 @@ impl UndoMark {
 impl Drop for LiveMarks {
     fn drop(&mut self) {
         for marks in self.all.iter().flatten() {
-            let mut held = marks.held.lock();
-            if let Some(count) = held.get_mut(&self.generation) {
+            let mut generations = marks.held.lock();
+            if let Some(count) = generations.get_mut(&self.generation) {
                 *count -= 1;
                 if *count == 0 {
-                    held.remove(&self.generation);
+                    generations.remove(&self.generation);
                 }
             }
         }

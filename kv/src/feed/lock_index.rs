@@ -231,8 +231,8 @@ impl LockSearch<'_> {
     fn scan(&mut self, mut scan: ExtentScan) -> Result<Option<PageEnd>, MvccError> {
         let (snapshot, limit) = (self.snapshot, self.records + self.max_records);
         let mut cursor = snapshot.cursor(Cf::Lock, &scan.range.start, &scan.range.end);
-        let (mut stands, mut page_end) = (cursor.seek_to_first()?, None);
-        while stands {
+        let (mut is_valid, mut page_end) = (cursor.seek_to_first()?, None);
+        while is_valid {
             let (key, record) = (cursor.key(), cursor.value());
             // The key of a rollback record lies among the versions of its user key, so a page cannot end there.
             if self.records >= limit && !lock::is_rollback(record) {
@@ -248,7 +248,7 @@ impl LockSearch<'_> {
                     add_to_runs(&mut scan.found, lock.start_ts, key);
                 }
             }
-            (stands, self.records) = (cursor.next()?, self.records + 1);
+            (is_valid, self.records) = (cursor.next()?, self.records + 1);
         }
         if let Some(page_end) = &page_end {
             scan.range.end = page_end.key.clone();

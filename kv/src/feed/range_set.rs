@@ -34,7 +34,7 @@ impl RangeSet {
 
     /// Returns the parts of the set that lie in `range`, in key order.
     pub(crate) fn within(&self, range: &KeyRange) -> impl Iterator<Item = KeyRange> {
-        self.near(range).filter_map(move |own| own.intersect(range))
+        self.near(range).filter_map(move |member| member.intersect(range))
     }
 
     pub(crate) fn overlaps(&self, range: &KeyRange) -> bool {
@@ -59,14 +59,14 @@ impl RangeSet {
 
     /// Removes the keys of `range`. Returns whether the set had any of them.
     pub(crate) fn remove(&mut self, range: &KeyRange) -> bool {
-        let overlapping = Vec::from_iter(self.near(range).filter(|own| own.intersect(range).is_some()));
-        for own in &overlapping {
-            self.0.remove(&own.start);
-            if own.start < range.start {
-                self.0.insert(own.start.clone(), range.start.clone());
+        let overlapping = Vec::from_iter(self.near(range).filter(|member| member.intersect(range).is_some()));
+        for member in &overlapping {
+            self.0.remove(&member.start);
+            if member.start < range.start {
+                self.0.insert(member.start.clone(), range.start.clone());
             }
-            if !range.end.is_empty() && own.contains(&range.end) {
-                self.0.insert(range.end.clone(), own.end.clone());
+            if !range.end.is_empty() && member.contains(&range.end) {
+                self.0.insert(range.end.clone(), member.end.clone());
             }
         }
         !overlapping.is_empty()

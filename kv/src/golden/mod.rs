@@ -51,9 +51,9 @@ fn run(script: &mut impl Script, path: &std::path::Path) {
     goldenscript::run(&mut Adapter(script), path).expect("the script runs");
 }
 
-fn next<T: FromStr>(args: &mut ArgumentConsumer<'_>, what: &str) -> Result<T, Box<dyn Error>> {
-    let text = args.next_pos().ok_or_else(|| format!("{what} is missing"))?;
-    text.parse().map_err(|_| format!("{text} is no {what}").into())
+fn next<T: FromStr>(args: &mut ArgumentConsumer<'_>, description: &str) -> Result<T, Box<dyn Error>> {
+    let text = args.next_pos().ok_or_else(|| format!("{description} is missing"))?;
+    text.parse().map_err(|_| format!("{text} is no {description}").into())
 }
 
 fn key<T: FromStr + Default>(args: &mut ArgumentConsumer<'_>, key: &str) -> Result<T, Box<dyn Error>> {

@@ -269,10 +269,10 @@ fn validate(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Outcome {
 /// Parses the read options `[own=START] [upto=GENERATION] [passed=START]`, which name the transactions whose locks do
 /// not block the read.
 fn seen(args: &mut ArgumentConsumer<'_>) -> Result<BypassedLocks, Box<dyn std::error::Error>> {
-    let (own, upto, passed): (u64, u64, u64) = (key(args, "own")?, key(args, "upto")?, key(args, "passed")?);
+    let (own_ts, upto, passed): (u64, u64, u64) = (key(args, "own")?, key(args, "upto")?, key(args, "passed")?);
     let upto = if upto == 0 { u64::MAX } else { upto };
     let passed = (passed != 0).then_some(passed).into_iter().collect();
-    Ok(BypassedLocks { own: (own != 0).then_some((Timestamp(own), upto)), passed })
+    Ok(BypassedLocks { own: (own_ts != 0).then_some((Timestamp(own_ts), upto)), passed })
 }
 
 /// Runs the script command `get TS KEY… [own=] [upto=] [passed=]`, which reads keys at TS. The options name locks that
@@ -318,10 +318,10 @@ fn dump(view: &dyn Snapshot) -> Outcome {
     let mut lines = Vec::new();
     for cf in [Cf::Lock, Cf::Data] {
         let mut cursor = view.cursor(cf, b"", b"");
-        let mut stands = cursor.seek_to_first()?;
-        while stands {
+        let mut is_valid = cursor.seek_to_first()?;
+        while is_valid {
             lines.push(format!("{} {}", show_key(cf, cursor.key()), show_record(cf, cursor.value())));
-            stands = cursor.next()?;
+            is_valid = cursor.next()?;
         }
     }
     Ok(lines.join("\n"))

@@ -196,13 +196,13 @@ impl<G> GraphCache<G> {
         self.shorten_builds(&range.start);
         self.shorten_builds(&range.end);
         let is_own = |entry: &&Entry<G>| entry.planned == *range && *entry.index == *index;
-        if let Some(own) = self.entries.range(ids_of(&range.start)).rev().map(|(_, entry)| entry).find(is_own) {
-            if own.phase == Phase::Building {
+        if let Some(entry) = self.entries.range(ids_of(&range.start)).rev().map(|(_, entry)| entry).find(is_own) {
+            if entry.phase == Phase::Building {
                 return GraphNeed::Wait;
             }
             // A partial graph is replaced only if the new one can be at least twice as large.
-            let can_grow = own.reached < own.planned.end && self.bytes() + 2 * own.bytes() <= self.build_bytes();
-            if !(own.needs_rebuild || can_grow) || now.since(own.created) < REBUILD_AFTER {
+            let can_grow = entry.reached < entry.planned.end && self.bytes() + 2 * entry.bytes() <= self.build_bytes();
+            if !(entry.needs_rebuild || can_grow) || now.since(entry.created) < REBUILD_AFTER {
                 return GraphNeed::Nothing;
             }
         }

@@ -66,7 +66,7 @@ async fn overtaken(looked_at: bool, exact: bool) -> (Timestamp, wire::PrewriteRe
     // These writes make both leaders sync `max_ts` with PD.
     write(&local.client, "a", "old").await;
     write(&local.client, "e", "old").await;
-    let known: Option<NewestReads> =
+    let newest_reads: Option<NewestReads> =
         call(&local, Body::Get(GetRequest { keys: vec![b("e")], ..Default::default() })).await.newest_reads;
     let start_ts = local.client.timestamp().await.unwrap().0;
     let early = local.client.timestamp().await.unwrap().0;
@@ -82,7 +82,7 @@ async fn overtaken(looked_at: bool, exact: bool) -> (Timestamp, wire::PrewriteRe
         validated_ts: if exact { early } else { 0 },
         try_one_pc: true,
         ttl_ms: 60_000,
-        newest_reads: known,
+        newest_reads,
         ..Default::default()
     };
     match call(&local, Body::Prewrite(request)).await.body {

@@ -244,7 +244,8 @@ struct GatedRpc {
 impl Rpc for GatedRpc {
     async fn call(&self, _: StoreId, request: KvRequest) -> Result<Reply, RpcError> {
         let check = wire::RowLocksAction::Check as i32;
-        let asks = matches!(&request.body, Some(wire::kv_request::Body::RowLocks(asked)) if asked.action == check);
+        let asks =
+            matches!(&request.body, Some(wire::kv_request::Body::RowLocks(row_locks)) if row_locks.action == check);
         let reply = self.service.call(request).await;
         if asks {
             self.proven.notify_one();

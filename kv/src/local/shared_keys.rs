@@ -22,7 +22,8 @@ struct LockCheckCounter {
 #[async_trait]
 impl Rpc for LockCheckCounter {
     async fn call(&self, _: StoreId, request: KvRequest) -> Result<Reply, RpcError> {
-        let is_proof = matches!(&request.body, Some(Body::RowLocks(asked)) if asked.action() == RowLocksAction::Check);
+        let is_proof =
+            matches!(&request.body, Some(Body::RowLocks(row_locks)) if row_locks.action() == RowLocksAction::Check);
         self.count.fetch_add(is_proof.into(), Ordering::Relaxed);
         Ok(self.service.call(request).await)
     }

@@ -164,8 +164,8 @@ async fn a_commit_goes_on_when_its_lease_was_renewed_meanwhile() {
     // The keys span two regions and are too many for an async commit, so the timestamp is taken after the prewrites.
     txn.put(b("z"), b("1")).unwrap();
     (0..1000).for_each(|n| txn.put(b(&format!("k{n}")), b("1")).unwrap());
-    let (asked, first) = (AtomicBool::new(false), Timestamp(txn.start_ts().0 + 2));
-    let bound = move || if asked.swap(true, Ordering::SeqCst) { Timestamp(u64::MAX) } else { first };
+    let (was_called, first) = (AtomicBool::new(false), Timestamp(txn.start_ts().0 + 2));
+    let bound = move || if was_called.swap(true, Ordering::SeqCst) { Timestamp(u64::MAX) } else { first };
     let options = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: Some(CommitBound::new(bound)) };
     assert!(txn.commit(options).await.unwrap() > first);
     assert_eq!(local.client.get_latest(b"k999").await.unwrap(), Some(b("1")));
@@ -250,8 +250,8 @@ async fn a_row_that_a_leader_grants_anew_was_not_held_all_the_time() {
     let ask = |body: kv_request::Body| {
         let epoch = Some(Epoch { conf_ver: 1, version: 1 }.into());
         let header = Some(RequestHeader { region_id: 2, epoch, deadline_ms: 200, ..Default::default() });
-        let asked = local.service.clone();
-        async move { asked.call(KvRequest { header, body: Some(body) }).await.response.body }
+        let service = local.service.clone();
+        async move { service.call(KvRequest { header, body: Some(body) }).await.response.body }
     };
     let claim = |start_ts: Timestamp| LockRowsRequest {
         keys: vec![b("a")],
@@ -261,7 +261,7 @@ async fn a_row_that_a_leader_grants_anew_was_not_held_all_the_time() {
         ..Default::default()
     };
     let waits = |body| matches!(body, Some(kv_response::Body::LockRows(answer)) if answer.waiting);
-    let held = |start_ts: Timestamp, term: u64| {
+    let holds_locks = |start_ts: Timestamp, term: u64| {
         let request = RowLocksRequest {
             start_ts: start_ts.0,
             action: RowLocksAction::Check as i32,
@@ -287,8 +287,8 @@ async fn a_row_that_a_leader_grants_anew_was_not_held_all_the_time() {
     local.elect_again();
     let later = local.client.timestamp().await.unwrap();
     assert!(waits(ask(kv_request::Body::LockRows(claim(later))).await));
-    assert!(!held(queued, 2).await, "others may have had it since");
-    assert!(held(queued, 3).await);
+    assert!(!holds_locks(queued, 2).await, "others may have had it since");
+    assert!(holds_locks(queued, 3).await);
     assert!(matches!(holder.commit(CommitOptions::default()).await, Err(Error::Conflict { .. })));
 }
 

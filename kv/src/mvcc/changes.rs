@@ -32,19 +32,19 @@ impl Reader<'_> {
         &self,
         range: &KeyRange,
         ts: Timestamp,
-        own: Timestamp,
+        own_start_ts: Timestamp,
     ) -> Result<Option<LockRecord>, MvccError> {
         let mut cursor = self.snapshot.cursor(Cf::Lock, &range.start, &range.end);
-        let mut stands = cursor.seek_to_first()?;
-        while stands {
+        let mut is_valid = cursor.seek_to_first()?;
+        while is_valid {
             if !lock::is_rollback(cursor.value())
                 && let LockCfRecord::Lock(lock) = lock::decode(cursor.key(), cursor.value())?
-                && lock.start_ts != own
+                && lock.start_ts != own_start_ts
                 && lock.blocks_read_at(ts)
             {
                 return Ok(Some(lock.to_wire(cursor.key())));
             }
-            stands = cursor.next()?;
+            is_valid = cursor.next()?;
         }
         Ok(None)
     }
@@ -54,15 +54,15 @@ impl Reader<'_> {
     pub fn changes(
         &self,
         range: &KeyRange,
-        (own, since): (Timestamp, Timestamp),
+        (own_start_ts, since): (Timestamp, Timestamp),
         until: Timestamp,
         left: &mut usize,
     ) -> Result<Changes, MvccError> {
         let mut cursor = self.snapshot.cursor(Cf::Data, &range.start, &range.end);
-        let mut stands = cursor.seek_to_first()?;
+        let mut is_valid = cursor.seek_to_first()?;
         let (mut key, mut seek_to) = (Vec::new(), Vec::new());
         let mut steps = 0;
-        while stands {
+        while is_valid {
             let Some((user, commit_ts)) = codec::split_versioned(cursor.key()) else {
                 return Err(MvccError::corrupt(cursor.key(), "too short for a versioned key"));
             };
@@ -80,13 +80,13 @@ impl Reader<'_> {
                 // A key that one transaction has inserted and deleted gets a delete only to carry its history.
                 let is_void =
                     kind == WriteKind::Delete && !history.is_empty() && self.get(user, commit_ts.prev())?.is_none();
-                if kind != WriteKind::Lock && start_ts != own && !is_void {
+                if kind != WriteKind::Lock && start_ts != own_start_ts && !is_void {
                     let newest = NewestWrite { commit_ts, start_ts, kind };
                     return Ok(Changes::One(Bytes::copy_from_slice(user), newest));
                 }
             }
             steps += 1;
-            stands = if steps < STEPS_BEFORE_SEEK {
+            is_valid = if steps < STEPS_BEFORE_SEEK {
                 cursor.next()?
             } else if commit_ts > until {
                 steps = 0;

@@ -35,8 +35,8 @@ impl Reader<'_> {
         let mut cursor = self.snapshot.cursor(Cf::Data, &range.start, &range.end);
         let (mut range, mut newest_ts, mut changed) = (range.clone(), Timestamp::ZERO, BTreeSet::new());
         let (mut key, mut decided, mut steps) = (Vec::new(), false, 0);
-        let (mut stands, mut wants_more, mut visited) = (cursor.seek_to_first()?, true, 0);
-        while stands {
+        let (mut is_valid, mut wants_more, mut visited) = (cursor.seek_to_first()?, true, 0);
+        while is_valid {
             let Some((user, commit_ts)) = codec::split_versioned(cursor.key()) else {
                 return Err(MvccError::corrupt(cursor.key(), "too short for a versioned key"));
             };
@@ -60,7 +60,7 @@ impl Reader<'_> {
                 }
             }
             (steps, visited) = (steps + 1, visited + 1);
-            stands = match steps > STEPS_BEFORE_SEEK {
+            is_valid = match steps > STEPS_BEFORE_SEEK {
                 true if decided => cursor.seek(&codec::behind_versions(&key))?,
                 true if commit_ts > ts => cursor.seek(&codec::versioned(&key, ts))?,
                 _ => cursor.next()?,

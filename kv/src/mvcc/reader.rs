@@ -43,7 +43,7 @@ impl BypassedLocks {
     /// Returns the effect of the lock on `key` on a read at `ts`.
     pub fn meet(&self, key: &[u8], lock: &Lock, ts: Timestamp) -> LockCheck {
         match self.own {
-            Some((own, generation)) if own == lock.start_ts => LockCheck::Own(lock.own(generation)),
+            Some((own_ts, generation)) if own_ts == lock.start_ts => LockCheck::Own(lock.own(generation)),
             _ if lock.blocks_read_at(ts) && !self.passed.contains(&lock.start_ts.0) => {
                 LockCheck::Blocked(lock.to_wire(key))
             }
@@ -102,12 +102,12 @@ impl<'a> Reader<'a> {
 
     /// Gives the reader the newest state of some keys, for example from the row cache, so that it need not look them
     /// up. `known` must be sorted, and agree with the snapshot.
-    pub fn knowing(self, known: Vec<(Bytes, LatestState)>) -> Self {
-        Reader { known, ..self }
+    pub fn knowing(self, latest_states: Vec<(Bytes, LatestState)>) -> Self {
+        Reader { known: latest_states, ..self }
     }
 
     fn known(&self, key: &[u8]) -> Option<&LatestState> {
-        self.known.binary_search_by(|(known, _)| known[..].cmp(key)).ok().map(|at| &self.known[at].1)
+        self.known.binary_search_by(|(candidate, _)| candidate[..].cmp(key)).ok().map(|at| &self.known[at].1)
     }
 
     /// Returns the lock on `key`, if there is one.
@@ -157,8 +157,8 @@ impl<'a> Reader<'a> {
 
     /// The newest write of a key, of any kind.
     pub fn newest(&self, key: &[u8]) -> Result<Option<NewestWrite>, MvccError> {
-        if let Some(known) = self.known(key) {
-            return Ok(known.newest);
+        if let Some(latest) = self.known(key) {
+            return Ok(latest.newest);
         }
         let mut newest = None;
         self.versions(key, Timestamp::MAX, Timestamp::ZERO, |commit_ts, version| {
@@ -216,21 +216,21 @@ impl<'a> Reader<'a> {
         &self,
         range: &KeyRange,
         keys: impl Iterator<Item = &'k [u8]>,
-        own: Timestamp,
+        own_start_ts: Timestamp,
     ) -> Result<Option<Bytes>, MvccError> {
         let mut cursor = self.snapshot.cursor(Cf::Data, &range.start, &range.end);
-        let mut stands = cursor.seek_to_first()?;
+        let mut is_valid = cursor.seek_to_first()?;
         for key in keys {
             let mut steps = 0;
-            while stands && cursor.key() < key {
+            while is_valid && cursor.key() < key {
                 steps += 1;
-                stands = if steps > super::scan::STEPS_BEFORE_SEEK { cursor.seek(key)? } else { cursor.next()? };
+                is_valid = if steps > super::scan::STEPS_BEFORE_SEEK { cursor.seek(key)? } else { cursor.next()? };
             }
-            if !stands {
+            if !is_valid {
                 break;
             }
             let here = codec::split_versioned(cursor.key()).is_some_and(|(user, _)| user == key);
-            if here && Version::decode(key, cursor.value())?.start_ts != own && self.exists(key)? {
+            if here && Version::decode(key, cursor.value())?.start_ts != own_start_ts && self.exists(key)? {
                 return Ok(Some(Bytes::copy_from_slice(key)));
             }
         }
@@ -256,15 +256,15 @@ impl<'a> Reader<'a> {
         const MAX_VISITED: usize = 4096;
         let mut keys = Vec::new();
         let mut cursor = self.snapshot.cursor(Cf::Lock, &range.start, &range.end);
-        let mut stands = cursor.seek_to_first()?;
+        let mut is_valid = cursor.seek_to_first()?;
         for _ in 0..MAX_VISITED {
-            if !stands || keys.len() >= limit {
+            if !is_valid || keys.len() >= limit {
                 break;
             }
             if lock::start_ts_of(cursor.value()) == Some(start_ts) {
                 keys.push(Bytes::copy_from_slice(cursor.key()));
             }
-            stands = cursor.next()?;
+            is_valid = cursor.next()?;
         }
         Ok(keys)
     }
@@ -280,16 +280,16 @@ impl<'a> Reader<'a> {
     ) -> Result<(Vec<Bytes>, Option<Bytes>), MvccError> {
         let mut keys = Vec::new();
         let mut cursor = self.snapshot.cursor(Cf::Lock, &range.start, &range.end);
-        let mut stands = cursor.seek_to_first()?;
+        let mut is_valid = cursor.seek_to_first()?;
         let mut visited = 0;
-        while stands && visited < visit && keys.len() < limit {
+        while is_valid && visited < visit && keys.len() < limit {
             if lock::start_ts_of(cursor.value()) == Some(start_ts) {
                 keys.push(Bytes::copy_from_slice(cursor.key()));
             }
             visited += 1;
-            stands = cursor.next()?;
+            is_valid = cursor.next()?;
         }
-        Ok((keys, stands.then(|| Bytes::copy_from_slice(cursor.key()))))
+        Ok((keys, is_valid.then(|| Bytes::copy_from_slice(cursor.key()))))
     }
 
     /// Returns the locks in `range` for which `wanted` is true. Examines at most `visit` lock records. Also returns the
@@ -298,23 +298,23 @@ impl<'a> Reader<'a> {
         &self,
         range: &KeyRange,
         visit: usize,
-        wanted: impl Fn(&Lock) -> bool,
+        is_wanted: impl Fn(&Lock) -> bool,
     ) -> Result<(Vec<LockRecord>, Option<Bytes>), MvccError> {
         let mut locks = Vec::new();
         let mut cursor = self.snapshot.cursor(Cf::Lock, &range.start, &range.end);
-        let mut stands = cursor.seek_to_first()?;
+        let mut is_valid = cursor.seek_to_first()?;
         for _ in 0..visit {
-            if !stands {
+            if !is_valid {
                 return Ok((locks, None));
             }
             if let LockCfRecord::Lock(lock) = lock::decode(cursor.key(), cursor.value())?
-                && wanted(&lock)
+                && is_wanted(&lock)
             {
                 locks.push(lock.to_wire(cursor.key()));
             }
-            stands = cursor.next()?;
+            is_valid = cursor.next()?;
         }
-        Ok((locks, stands.then(|| Bytes::copy_from_slice(cursor.key()))))
+        Ok((locks, is_valid.then(|| Bytes::copy_from_slice(cursor.key()))))
     }
 
     /// Visits the versions of a key, from the newest at or below `from` down to `to`, while `visit` returns true.
@@ -339,9 +339,9 @@ impl<'a> Reader<'a> {
         };
         let Some(mut along) = self.along.as_ref().map(RefCell::borrow_mut).filter(|along| along.covers(key)) else {
             let mut cursor = self.snapshot.group_cursor(&lower, &upper);
-            let mut stands = cursor.seek(&lower)?;
-            while stands && record(cursor.key(), cursor.value())? {
-                stands = cursor.next()?;
+            let mut is_valid = cursor.seek(&lower)?;
+            while is_valid && record(cursor.key(), cursor.value())? {
+                is_valid = cursor.next()?;
             }
             return Ok(());
         };

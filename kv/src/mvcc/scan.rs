@@ -86,7 +86,7 @@ pub fn scan_page(
             window.hand_out(spec, (&mut rows, &mut bytes), &mut row)?;
         }
         let key = window.key();
-        let own = match locks.up_to(key)? {
+        let own_write = match locks.up_to(key)? {
             Some(ScanLockCheck::Blocked(lock)) => {
                 return Ok(match rows {
                     0 => (PageEnd::Locked(lock), 0),
@@ -95,13 +95,13 @@ pub fn scan_page(
                 });
             }
             Some(ScanLockCheck::Bound(resume)) => return Ok((PageEnd::More(resume), rows)),
-            Some(ScanLockCheck::Own(own)) => Some(own),
+            Some(ScanLockCheck::Own(own_write)) => Some(own_write),
             None => None,
         };
         // The limit on examined versions is only checked before the next batch of rows is read. The rows of the current
         // batch are already in memory, so returning them is cheap.
         let full = rows >= spec.limit || bytes >= spec.max_bytes || locks.visited >= MAX_VISITED;
-        let Some(next) = own.as_ref().map(|(key, _)| key.as_ref()).or(key) else {
+        let Some(next) = own_write.as_ref().map(|(key, _)| key.as_ref()).or(key) else {
             let Some(border) = window.border() else { return Ok((PageEnd::Done, rows)) };
             if full || versions.visited + locks.visited >= MAX_VISITED {
                 return Ok((PageEnd::More(border), rows));
@@ -114,7 +114,7 @@ pub fn scan_page(
             let resume = if spec.reverse { last.into() } else { Bytes::copy_from_slice(next) };
             return Ok((PageEnd::More(resume), rows));
         }
-        let value = match &own {
+        let value = match &own_write {
             Some((_, OwnWrite::Value(value))) => Some(value.as_ref()),
             Some(_) => None,
             None => window.value(),
@@ -503,7 +503,7 @@ impl<'a> LockScanner<'a> {
                 LockCfRecord::Lock(lock) => match self.seen.meet(at, &lock, self.spec.read_ts) {
                     LockCheck::Blocked(lock) => return Ok(Some(ScanLockCheck::Blocked(lock))),
                     LockCheck::Own(OwnWrite::Unchanged) | LockCheck::Nothing => None,
-                    LockCheck::Own(own) => Some(ScanLockCheck::Own((Bytes::copy_from_slice(at), own))),
+                    LockCheck::Own(own_write) => Some(ScanLockCheck::Own((Bytes::copy_from_slice(at), own_write))),
                 },
                 LockCfRecord::Rollback => None,
             };

@@ -100,17 +100,17 @@ impl SpillHistory {
     pub fn prune(&mut self, marks: &[u64]) -> usize {
         let mut above = self.generation;
         let mut bytes = 0;
-        let mut kept = Vec::with_capacity(self.earlier.len());
+        let mut retained = Vec::with_capacity(self.earlier.len());
         while let Some(earlier) = self.earlier.pop() {
             let from = marks.partition_point(|mark| *mark < earlier.generation);
             if marks.get(from).is_some_and(|mark| *mark < above) {
                 above = earlier.generation;
                 bytes += earlier.value.len();
-                kept.push(earlier);
+                retained.push(earlier);
             }
         }
-        kept.reverse();
-        self.earlier = kept;
+        retained.reverse();
+        self.earlier = retained;
         bytes
     }
 }
@@ -170,10 +170,11 @@ mod tests {
     #[test]
     fn of_what_lies_between_two_marks_the_newest_is_kept() {
         let all = SpillHistory { spill: 1, generation: 5, earlier: (1..5).map(earlier).collect() };
-        for (marks, kept) in [(&[][..], &[][..]), (&[2, 4], &[2, 4]), (&[0], &[]), (&[4], &[4]), (&[1, 5, 9], &[1])] {
+        for (marks, retained) in [(&[][..], &[][..]), (&[2, 4], &[2, 4]), (&[0], &[]), (&[4], &[4]), (&[1, 5, 9], &[1])]
+        {
             let mut spilled = all.clone();
             spilled.prune(marks);
-            assert_eq!(generations(&spilled), kept, "{marks:?}");
+            assert_eq!(generations(&spilled), retained, "{marks:?}");
         }
     }
 

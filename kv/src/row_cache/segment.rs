@@ -108,7 +108,7 @@ pub(super) fn prefetch(group: &[(&Bytes, Option<&Segment>)]) {
     let mut places = SmallVec::<[(&Segment, usize); PREFETCH_KEYS]>::new();
     for (key, segment) in group.iter().filter_map(|(key, segment)| Some((key, (*segment)?))) {
         let head = head(key, segment.shared);
-        places.push((segment, segment.heads.partition_point(|own| *own < head)));
+        places.push((segment, segment.heads.partition_point(|stored_head| *stored_head < head)));
     }
     for (segment, at) in &mut places {
         *at = segment.rows.get(*at).map_or(0, |row| row.offset as usize);
@@ -151,8 +151,8 @@ impl Segment {
     /// has missed. The result is about half a segment before that key, so that its neighbours on both sides get cached.
     pub fn start_in(snapshot: &dyn Snapshot, gap: &KeyRange, most_rows: usize) -> Result<Bytes, MvccError> {
         let mut cursor = snapshot.cursor(Cf::Data, &gap.start, &gap.end);
-        let (mut start, mut records, mut bytes, mut stands) = (gap.end.to_vec(), 0, 0, cursor.seek_to_last()?);
-        while stands {
+        let (mut start, mut records, mut bytes, mut is_valid) = (gap.end.to_vec(), 0, 0, cursor.seek_to_last()?);
+        while is_valid {
             (records, bytes) = (records + 1, bytes + cursor.key().len() + cursor.value().len());
             let fits =
                 records <= most_rows / 2 && bytes <= SEGMENT_BYTES / 2 && cursor.value().len() <= LARGEST_VALUE_BYTES;
@@ -160,7 +160,7 @@ impl Segment {
                 Some((key, _)) if fits && gap.contains(key) => key.clone_into(&mut start),
                 _ => return Ok(start.into()),
             }
-            stands = cursor.prev()?;
+            is_valid = cursor.prev()?;
         }
         Ok(gap.start.clone())
     }
@@ -173,8 +173,9 @@ impl Segment {
         let upper = if range.end.is_empty() { Vec::new() } else { codec::behind_versions(&range.end) };
         let mut cursor = snapshot.cursor(Cf::Data, &range.start, &upper);
         let mut range = KeyRange::new(range.start.to_vec(), range.end.to_vec());
-        let (mut records, mut rows, mut stands) = (Vec::new(), Vec::with_capacity(most_rows), cursor.seek_to_first()?);
-        while stands {
+        let (mut records, mut rows, mut is_valid) =
+            (Vec::new(), Vec::with_capacity(most_rows), cursor.seek_to_first()?);
+        while is_valid {
             let Some((key, commit_ts)) = codec::split_versioned(cursor.key()) else {
                 return Err(MvccError::corrupt(cursor.key(), "too short for a versioned key"));
             };
@@ -193,9 +194,9 @@ impl Segment {
                 Row { commit_ts, start_ts, kind: Some(kind), ..Row::default() }.with_record(&mut records, key, value);
             rows.push(row);
             let (key, mut steps) = (row.key(&records), 0);
-            while stands && codec::split_versioned(cursor.key()).is_some_and(|(user, _)| user == key) {
+            while is_valid && codec::split_versioned(cursor.key()).is_some_and(|(user, _)| user == key) {
                 steps += 1;
-                stands = if steps > STEPS_BEFORE_SEEK {
+                is_valid = if steps > STEPS_BEFORE_SEEK {
                     cursor.seek(&codec::behind_versions(key))?
                 } else {
                     cursor.next()?
@@ -268,7 +269,7 @@ impl Segment {
     }
 
     fn note_pruned(&mut self, keys: Option<(Bytes, Bytes)>) {
-        let all = self.pruned.take().map(|known| *known).into_iter().chain(keys);
+        let all = self.pruned.take().map(|pruned_key| *pruned_key).into_iter().chain(keys);
         self.pruned = all.reduce(|(a, b), (c, d)| (a.min(c), b.max(d))).map(Box::new);
     }
 
@@ -309,8 +310,10 @@ impl Segment {
     /// Binary-searches the rows for `key`, which must lie in the segment's range.
     fn find(&self, key: &[u8]) -> Result<usize, usize> {
         let head = head(key, self.shared);
-        let (first, end) =
-            (self.heads.partition_point(|own| *own < head), self.heads.partition_point(|own| *own <= head));
+        let (first, end) = (
+            self.heads.partition_point(|stored_head| *stored_head < head),
+            self.heads.partition_point(|stored_head| *stored_head <= head),
+        );
         self.rows[first..end]
             .binary_search_by(|row| row.key(&self.records).cmp(key))
             .map(|at| first + at)

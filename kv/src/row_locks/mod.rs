@@ -184,11 +184,11 @@ pub struct RowLocks {
 
 /// Returns whether a lock in mode `held` conflicts with another transaction's request for mode `wanted` (PostgreSQL
 /// manual, table 13.3).
-pub fn conflicts(held: RowLockMode, wanted: RowLockMode) -> bool {
+pub fn conflicts(held_mode: RowLockMode, requested_mode: RowLockMode) -> bool {
     use proto::wire::RowLockMode::{KeyShare, KeyWrite, NoKeyWrite, Probe, Share, Update};
-    let (weak, strong) = (held.min(wanted), held.max(wanted));
+    let (weak, strong) = (held_mode.min(requested_mode), held_mode.max(requested_mode));
     match weak {
-        Probe => matches!(held, NoKeyWrite | KeyWrite),
+        Probe => matches!(held_mode, NoKeyWrite | KeyWrite),
         KeyShare => strong >= Update,
         Share => strong > Share,
         _ => true,
@@ -197,8 +197,8 @@ pub fn conflicts(held: RowLockMode, wanted: RowLockMode) -> bool {
 
 /// Returns whether a request for mode `wanted` must wait for an earlier, still queued request for mode `earlier`. A
 /// `Probe` never has to: it only waits for writers, and a queued transaction has not written the row yet.
-fn queues_behind(earlier: RowLockMode, wanted: RowLockMode) -> bool {
-    wanted != RowLockMode::Probe && conflicts(earlier, wanted)
+fn queues_behind(earlier: RowLockMode, requested_mode: RowLockMode) -> bool {
+    requested_mode != RowLockMode::Probe && conflicts(earlier, requested_mode)
 }
 
 impl RowLocks {
@@ -378,14 +378,14 @@ impl RowLocks {
     /// Returns whether the owner holds the row's lock now. Unlike `holds`, it does not check that the lock was held
     /// without interruption.
     pub fn excludes(&self, key: &[u8], owner: Timestamp, place: LockScope, now: Instant) -> bool {
-        let held = |part: &LockHolder| part.owner == owner && !part.is_stale(place);
-        self.rows.get(key).is_some_and(|row| row.holders.iter().any(held)) && self.is_alive(owner, now)
+        let is_held = |part: &LockHolder| part.owner == owner && !part.is_stale(place);
+        self.rows.get(key).is_some_and(|row| row.holders.iter().any(is_held)) && self.is_alive(owner, now)
     }
 
     /// Returns whether `owner` still holds the row lock that it was granted in the region and Raft term `place`.
     pub fn holds(&self, key: &[u8], owner: Timestamp, place: LockScope, now: Instant) -> bool {
-        let held = |part: &LockHolder| part.owner == owner && part.place == place;
-        self.rows.get(key).is_some_and(|row| row.holders.iter().any(held)) && self.is_alive(owner, now)
+        let is_held = |part: &LockHolder| part.owner == owner && part.place == place;
+        self.rows.get(key).is_some_and(|row| row.holders.iter().any(is_held)) && self.is_alive(owner, now)
     }
 
     /// Records that the region `child` was split off `parent`, which this store leads. `child.term` is the term of the
@@ -511,8 +511,8 @@ impl LockHolder {
 impl Row {
     fn claim(&mut self, claim: LockHolder) -> AcquireOutcome {
         let LockHolder { owner, mode, .. } = claim;
-        if let Some(held) = self.holders.iter().find(|part| part.owner == owner)
-            && held.mode >= mode
+        if let Some(holder) = self.holders.iter().find(|part| part.owner == owner)
+            && holder.mode >= mode
         {
             return AcquireOutcome::Held;
         }

@@ -42,8 +42,8 @@ impl RowLocks {
         let mut waits: BTreeMap<(Timestamp, Bytes), Vec<u64>> = BTreeMap::new();
         self.waits().into_iter().for_each(|wait| waits.entry((wait.waiter, wait.key)).or_default().push(wait.holder.0));
         let parts = first_in_key_order(self.rows.iter(), limit).into_iter().flat_map(|(key, row)| {
-            let held = row.holders.iter().map(|part| (part, true));
-            held.chain(row.queue.iter().map(|part| (part, false))).map(move |(part, granted)| (key, part, granted))
+            let holders = row.holders.iter().map(|part| (part, true));
+            holders.chain(row.queue.iter().map(|part| (part, false))).map(move |(part, granted)| (key, part, granted))
         });
         let parts = parts.map(|(key, part, granted)| (key, part, granted && !self.is_behind(part.owner, key)));
         let status = |(key, part, granted): (&Bytes, &super::LockHolder, bool)| RowLockStatus {

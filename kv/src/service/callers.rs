@@ -78,9 +78,9 @@ impl Callers {
     async fn outlived(&self, caller: Caller) {
         let latest = {
             let mut state = self.state.lock();
-            let known = state.latest.entry(caller.store).or_default();
-            *known = caller.boot.max(*known);
-            *known
+            let latest = state.latest.entry(caller.store).or_default();
+            *latest = caller.boot.max(*latest);
+            *latest
         };
         let earlier = Caller { boot: 0, ..caller }..Caller { boot: latest, ..caller };
         loop {

@@ -93,16 +93,21 @@ impl Call<'_> {
         led.sort_by(|a, b| a.view.region.range.start.cmp(&b.view.region.range.start));
         // The views are not of one instant, so a region and its predecessor may both be among them.
         led.dedup_by(|later, earlier| earlier.view.region.range.contains(&later.view.region.range.start));
-        let ranges = RangeSet::from_iter(led.iter().flat_map(|led| query.ranges.within(&led.view.region.range)));
+        let ranges =
+            RangeSet::from_iter(led.iter().flat_map(|led_region| query.ranges.within(&led_region.view.region.range)));
         let writes_ended = pin!(self.writes_ended(query, &ranges));
         if let Either::Right(_) = select(writes_ended, self.inner.clock.sleep(WRITE_PATIENCE)).await {
-            led.retain(|led| self.inner.concurrency.in_flight_in(&led.view.region.range, query.until).is_none());
+            led.retain(|led_region| {
+                self.inner.concurrency.in_flight_in(&led_region.view.region.range, query.until).is_none()
+            });
         }
         let locks = self.lock_hints(query, &ranges).await;
         let snapshot = store.engine_snapshot();
         // A write in flight also ends when its leader steps down, and the next leader may still commit it.
-        led.retain(|led| store.replica_view(led.view.region.id).is_some_and(|now| is_same_leader(&led.view, &now)));
-        let regions = Vec::from_iter(led.iter().map(|led| &led.view.region.range));
+        led.retain(|led_region| {
+            store.replica_view(led_region.view.region.id).is_some_and(|now| is_same_leader(&led_region.view, &now))
+        });
+        let regions = Vec::from_iter(led.iter().map(|led_region| &led_region.view.region.range));
         let mut pages = self.read_pages(query, (&locks, &*snapshot), &regions)?;
         for (page, LedRegion { view, voters }) in pages.iter_mut().zip(led) {
             (page.region_id, page.term, page.voters) = (view.region.id.0, view.term.0, voters);

@@ -68,8 +68,8 @@ impl Service {
 
     async fn resolve_past(&self) {
         let inner = &self.inner;
-        let led = inner.store.led_awake();
-        if led.is_empty() {
+        let led_regions = inner.store.led_awake();
+        if led_regions.is_empty() {
             return;
         }
         let unknown_bounds = inner.caches.feed.lock().unknown_bounds();
@@ -78,7 +78,7 @@ impl Service {
         if let Some(token) = unknown_bounds {
             inner.caches.feed.lock().bound(token, now);
         }
-        led.iter().for_each(|region| inner.caches.feed.lock().separate(&region.range));
+        led_regions.iter().for_each(|region| inner.caches.feed.lock().separate(&region.range));
         let ts = Timestamp::new(now.physical_ms().saturating_sub(LAG.as_millis() as u64), now.logical());
         let ts = if inner.plant.has(Planted::ResolveWithoutMaxTs) { now } else { ts };
         let announced = !inner.plant.has(Planted::ResolveWithoutMaxTs);
@@ -86,7 +86,7 @@ impl Service {
             inner.concurrency.raise(ts);
         }
         let held_up = |range: &KeyRange| announced && inner.concurrency.in_flight_in(range, ts).is_some();
-        let free = led.iter().filter(|region| !held_up(&region.range));
+        let free = led_regions.iter().filter(|region| !held_up(&region.range));
         let regions: Vec<(RegionId, Epoch)> = free.map(|region| (region.id, region.epoch)).collect();
         if !regions.is_empty() {
             inner.store.resolve(ts, regions);

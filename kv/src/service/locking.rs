@@ -112,20 +112,20 @@ impl Call<'_> {
             let refused = MvccError::corrupt(b"", reason).into();
             return Ok(LockRowsResponse { error: Some(refused), ..Default::default() });
         }
-        let (place, own, uncommitted) = {
+        let (place, own_locks, uncommitted) = {
             let snapshot = self.snapshot().await?;
             check_keys(&snapshot.region, keys.iter().map(|key| key.as_ref()))?;
             (place_of(&snapshot), self.spilled_rows(&snapshot, request), self.uncommitted_rows(&snapshot, request))
         };
-        let (own, mut unlocked) = match (own, uncommitted) {
-            (Ok(own), Ok(uncommitted)) => (own, uncommitted),
+        let (own_locks, mut unlocked) = match (own_locks, uncommitted) {
+            (Ok(own_locks), Ok(uncommitted)) => (own_locks, uncommitted),
             (Err(fault), _) | (_, Err(fault)) => {
                 return Ok(LockRowsResponse { error: Some(fault.into()), ..Default::default() });
             }
         };
         for (at, key) in request.keys.iter().enumerate() {
             let ends_early = at > 0 && !request.absent;
-            let row = match own.contains(key) {
+            let row = match own_locks.contains(key) {
                 true if request.mode() >= RowLockMode::Update
                     && self.inner.rows.blocker(key, owner, request.mode(), place).is_some() =>
                 {
@@ -152,7 +152,7 @@ impl Call<'_> {
                 }
             }
         }
-        self.read_taken(request, place, &unlocked, &own).await
+        self.read_taken(request, place, &unlocked, &own_locks).await
     }
 
     /// Releases the row locks that this request has newly taken after `key`. Called when the request is blocked at
@@ -171,17 +171,17 @@ impl Call<'_> {
         request: &LockRowsRequest,
         place: LockScope,
         unlocked: &BTreeMap<Bytes, LockedRow>,
-        own: &BTreeSet<Bytes>,
+        own_keys: &BTreeSet<Bytes>,
     ) -> Result<LockRowsResponse, RegionError> {
         let mut before = None;
         loop {
-            let (key, lock) = match self.read_locked(request, unlocked, own).await? {
+            let (key, lock) = match self.read_locked(request, unlocked, own_keys).await? {
                 Ok(response) => return Ok(response),
                 Err(met) => met,
             };
             let met = Some((key.clone(), lock.start_ts));
             let waits = request.policy() == RowLockPolicy::Wait && lock.spilled.is_none() && before != met;
-            let told = match waits {
+            let reported = match waits {
                 true => match self.take_row(&key, place, request, SOON).await? {
                     Row::Held => None,
                     Row::Refused(kind) => Some(kind),
@@ -189,7 +189,7 @@ impl Call<'_> {
                 },
                 false => Some(Kind::Locked(lock.to_wire(&key))),
             };
-            if let Some(kind) = told {
+            if let Some(kind) = reported {
                 let error = Some(KeyError { kind: Some(kind) });
                 return Ok(LockRowsResponse { error, ..Default::default() });
             }
@@ -200,16 +200,16 @@ impl Call<'_> {
     /// Returns the requested keys on which the requesting transaction already has a prewritten lock. It needs no row
     /// lock on those, and must not queue behind the transactions that are waiting for that prewritten lock.
     fn spilled_rows(&self, snapshot: &RegionSnapshot, request: &LockRowsRequest) -> Result<BTreeSet<Bytes>, MvccError> {
-        let mut own = BTreeSet::new();
+        let mut own_keys = BTreeSet::new();
         if request.spilled {
             let reader = self.reader(snapshot);
             for key in &request.keys {
                 if reader.lock(key)?.is_some_and(|lock| lock.start_ts.0 == request.start_ts) {
-                    own.insert(key.clone());
+                    own_keys.insert(key.clone());
                 }
             }
         }
-        Ok(own)
+        Ok(own_keys)
     }
 
     /// Finds the requested keys that another transaction has locked but that have no committed row, and returns them as
@@ -365,19 +365,19 @@ impl Call<'_> {
         &self,
         request: &LockRowsRequest,
         unlocked: &BTreeMap<Bytes, LockedRow>,
-        own: &BTreeSet<Bytes>,
+        own_keys: &BTreeSet<Bytes>,
     ) -> Result<Result<LockRowsResponse, (Bytes, Lock)>, RegionError> {
         let owner = Timestamp(request.start_ts);
-        let held: Vec<Bytes> = request.keys.iter().filter(|key| !unlocked.contains_key(*key)).cloned().collect();
-        let turn = self.within("waiting for latches", self.inner.turns.take(&held)).await?;
+        let held_keys: Vec<Bytes> = request.keys.iter().filter(|key| !unlocked.contains_key(*key)).cloned().collect();
+        let turn = self.within("waiting for latches", self.inner.turns.take(&held_keys)).await?;
         let snapshot = self.snapshot().await?;
         // If the term has changed, another store may have led in between, and the row locks are void.
-        let claimed: Vec<Bytes> = held.iter().filter(|key| !own.contains(*key)).cloned().collect();
+        let claimed: Vec<Bytes> = held_keys.iter().filter(|key| !own_keys.contains(*key)).cloned().collect();
         if !self.inner.rows.exclude(&claimed, owner, place_of(&snapshot)) {
             return Ok(Ok(LockRowsResponse { waiting: true, ..Default::default() }));
         }
-        check_keys(&snapshot.region, held.iter().map(|key| key.as_ref()))?;
-        let read = read_rows(&self.latched_reader(&snapshot, &held), request, unlocked);
+        check_keys(&snapshot.region, held_keys.iter().map(|key| key.as_ref()))?;
+        let read = read_rows(&self.latched_reader(&snapshot, &held_keys), request, unlocked);
         let rows = match read {
             Ok(Ok(rows)) => rows,
             Ok(Err((key, lock))) => {
@@ -414,7 +414,7 @@ impl Call<'_> {
     }
 
     pub(super) async fn row_locks(&self, request: RowLocksRequest) -> Result<Reply, RegionError> {
-        let answer = |held| Ok(reply(Body::RowLocks(RowLocksResponse { held, ..Default::default() })));
+        let answer = |is_held| Ok(reply(Body::RowLocks(RowLocksResponse { held: is_held, ..Default::default() })));
         let owner = Timestamp(request.start_ts);
         match request.action() {
             RowLocksAction::Release => {
@@ -447,9 +447,9 @@ impl Call<'_> {
                 check_keys(&snapshot.region, request.keys.iter().map(|key| key.as_ref()))?;
                 let place = place_of(&snapshot);
                 // A lock granted in another term does not count: another transaction may have held the row in between.
-                let held =
+                let is_held =
                     self.inner.rows.holds(&request.keys, owner, request.granted.unwrap_or_default().into(), place);
-                return answer(held || self.inner.plant.has(Planted::TrustLostRowLocks));
+                return answer(is_held || self.inner.plant.has(Planted::TrustLostRowLocks));
             }
         }
         answer(true)
@@ -496,7 +496,7 @@ fn read_rows(
             return Ok(Err((key.clone(), lock.clone())));
         }
         let (newest, stored) = reader.newest_value(key)?;
-        let own = lock.is_some();
+        let is_own = lock.is_some();
         let change = lock.as_ref().filter(|lock| lock.kind != WriteKind::Lock);
         let own_generation = change.and_then(|lock| lock.spilled.as_ref()).map_or(0, |spilled| spilled.generation);
         let value = match lock.map_or(OwnWrite::Unchanged, |lock| lock.own(u64::MAX)) {
@@ -505,7 +505,7 @@ fn read_rows(
             OwnWrite::Unchanged => stored,
         };
         let (exists, value) = (value.is_some(), value.unwrap_or_default());
-        let row = LockedRow { exists, value, commit_ts: newest.0, own, own_generation, ..Default::default() };
+        let row = LockedRow { exists, value, commit_ts: newest.0, own: is_own, own_generation, ..Default::default() };
         rows.push(with_row_end(row, reader, key, request.snapshot_ts)?);
     }
     Ok(Ok(rows))

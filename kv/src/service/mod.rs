@@ -233,8 +233,8 @@ impl Service {
     }
 
     /// Records the safe point that PD granted in response to a request sent at `asked`.
-    pub fn safe_point_granted(&self, asked: Instant, grant: &SafePointGrant) {
-        self.inner.safe_point.granted(asked, grant);
+    pub fn safe_point_granted(&self, requested_at: Instant, grant: &SafePointGrant) {
+        self.inner.safe_point.granted(requested_at, grant);
     }
 
     /// Returns the oldest timestamp that this store accepts, as a read's snapshot or as a write's `start_ts`.
@@ -351,7 +351,7 @@ impl Inner {
 
 impl Call<'_> {
     /// Waits for `future`, at most until the deadline.
-    async fn within<T>(&self, what: &str, future: impl Future<Output = T>) -> Result<T, RegionError> {
+    async fn within<T>(&self, description: &str, future: impl Future<Output = T>) -> Result<T, RegionError> {
         let mut future = pin!(future);
         // Most futures are ready at once, so poll before setting a timer.
         if let std::task::Poll::Ready(done) = futures::poll!(future.as_mut()) {
@@ -359,11 +359,11 @@ impl Call<'_> {
         }
         let remaining = self.deadline.since(self.inner.clock.now());
         if remaining.is_zero() {
-            return Err(RegionError::deadline_exceeded(what));
+            return Err(RegionError::deadline_exceeded(description));
         }
         match select(future, self.inner.clock.sleep(remaining)).await {
             Either::Left((done, _)) => Ok(done),
-            Either::Right(_) => Err(RegionError::deadline_exceeded(what)),
+            Either::Right(_) => Err(RegionError::deadline_exceeded(description)),
         }
     }
 

@@ -31,11 +31,11 @@ impl PdTime {
 
     /// Returns a timestamp above every one that PD has issued before.
     pub(super) async fn fresh(&self) -> Result<Timestamp, PdError> {
-        let asked = self.clock.now();
+        let requested_at = self.clock.now();
         let ts = self.pd.timestamp().await?;
         let mut seen = self.seen.write();
         if ts > seen.0 {
-            *seen = (ts, asked);
+            *seen = (ts, requested_at);
         }
         Ok(ts)
     }

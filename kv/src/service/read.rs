@@ -273,8 +273,8 @@ impl Call<'_> {
     }
 }
 
-pub(super) fn seen(own: Option<OwnWrites>, passed: Vec<u64>) -> BypassedLocks {
-    BypassedLocks { own: own.map(|own| (Timestamp(own.start_ts), own.generation)), passed }
+pub(super) fn seen(own_writes: Option<OwnWrites>, passed: Vec<u64>) -> BypassedLocks {
+    BypassedLocks { own: own_writes.map(|writes| (Timestamp(writes.start_ts), writes.generation)), passed }
 }
 
 pub(super) fn spec(request: &ScanRequest) -> ScanSpec {

@@ -77,12 +77,12 @@ impl SafePoint {
 
     /// Records the GC safe points and the lease that PD has granted. The lease is counted from `asked`, which must not
     /// be later than the time at which the request was sent.
-    pub(super) fn granted(&self, asked: Instant, grant: &wire::SafePointGrant) {
+    pub(super) fn granted(&self, requested_at: Instant, grant: &wire::SafePointGrant) {
         // Store the safe point before the lease, so that a thread that sees the lease also sees its safe point.
         self.refuse_below.fetch_max(grant.refuse_below, Ordering::SeqCst);
         self.collect_below.fetch_max(grant.collect_below, Ordering::SeqCst);
         let length = Duration::from_millis(grant.lease_ms);
-        let until = asked + (length - length / DRIFT_DIVISOR);
+        let until = requested_at + (length - length / DRIFT_DIVISOR);
         self.good_until.fetch_max(until.0.as_nanos() as u64, Ordering::SeqCst);
     }
 
@@ -114,9 +114,9 @@ impl SafePoint {
         if self.holds() {
             return Ok(());
         }
-        let asked = self.clock.now();
+        let requested_at = self.clock.now();
         let grant = self.pd.safe_point().await?;
-        self.granted(asked, &grant);
+        self.granted(requested_at, &grant);
         if self.holds() {
             Ok(())
         } else {

@@ -34,10 +34,10 @@ impl Call<'_> {
         let mut bytes = 0;
         for cf in [Cf::Data, Cf::Lock] {
             let mut cursor = snapshot.cursor(cf, &range.start, &range.end);
-            let mut stands = cursor.seek_to_first()?;
-            while stands && bytes < READ_BYTES {
+            let mut is_valid = cursor.seek_to_first()?;
+            while is_valid && bytes < READ_BYTES {
                 bytes += (cursor.key().len() + cursor.value().len()) as u64;
-                stands = cursor.next()?;
+                is_valid = cursor.next()?;
             }
         }
         Ok(bytes)

@@ -33,8 +33,8 @@ impl Call<'_> {
             Err(fault) => return Ok(refuse(fault.into())),
         };
         if !self.inner.plant.has(Planted::ValidateWithoutMaxTs) {
-            let own = Timestamp(request.start_ts);
-            let in_flight = |c: &ConcurrencyManager, at| first_in_flight(c, own, &spans, at);
+            let own_start_ts = Timestamp(request.start_ts);
+            let in_flight = |c: &ConcurrencyManager, at| first_in_flight(c, own_start_ts, &spans, at);
             if let Err(refused) = self.announce_read(Timestamp(request.at_ts), in_flight).await? {
                 return Ok(refuse(refused));
             }
@@ -143,9 +143,9 @@ fn spans_of(spans: &[proto::wire::KeyRange]) -> Result<Vec<KeyRange>, MvccError>
 
 fn first_in_flight(
     concurrency: &ConcurrencyManager,
-    own: Timestamp,
+    own_start_ts: Timestamp,
     spans: &[KeyRange],
     at: Timestamp,
 ) -> Option<InFlight> {
-    spans.iter().find_map(|span| concurrency.in_flight_beside(own, span, at))
+    spans.iter().find_map(|span| concurrency.in_flight_beside(own_start_ts, span, at))
 }

@@ -152,8 +152,8 @@ impl Call<'_> {
         if is_lost { Some(Timestamp::ZERO) } else { rows.blocker(&write.key, owner, row_lock_of(write.kind()), place) }
     }
 
-    fn was_read_since(&self, published: &MemoryLockGuard, known: Option<NewestReads>) -> bool {
-        !self.inner.plant.has(Planted::ForgetNewestReads) && published.was_read_since(known)
+    fn was_read_since(&self, published: &MemoryLockGuard, newest_reads: Option<NewestReads>) -> bool {
+        !self.inner.plant.has(Planted::ForgetNewestReads) && published.was_read_since(newest_reads)
     }
 
     /// Returns the lower bound for a write's commit timestamp, normally `floor`. If a latest-version read may have read
@@ -165,9 +165,9 @@ impl Call<'_> {
         &self,
         published: &MemoryLockGuard,
         floor: Timestamp,
-        known: Option<NewestReads>,
+        newest_reads: Option<NewestReads>,
     ) -> Result<Timestamp, RegionError> {
-        match self.was_read_since(published, known) {
+        match self.was_read_since(published, newest_reads) {
             true => self.fresh_timestamp().await.map(|fresh| fresh.max(floor)),
             false => Ok(floor),
         }
@@ -263,9 +263,9 @@ impl Call<'_> {
         let limit = request.neighbours.min(MAX_NEIGHBOURS) as usize;
         let range = KeyRange::new(last.clone(), snapshot.region.range.end.clone());
         Ok(self.reader(&snapshot).locks_of(Timestamp(request.start_ts), &range, limit).map(|found| {
-            let known = request.keys.len();
+            let key_count = request.keys.len();
             request.keys.extend(found);
-            request.keys[known - 1..].sort_unstable();
+            request.keys[key_count - 1..].sort_unstable();
             request.keys.dedup();
         }))
     }
@@ -374,7 +374,7 @@ impl Call<'_> {
         match self.within("replicating", proposal).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(ProposeError::Region(error))) => Err(error),
-            Ok(Err(ProposeError::Unknown(why))) => Err(RegionError::outcome_unknown(why)),
+            Ok(Err(ProposeError::Unknown(reason))) => Err(RegionError::outcome_unknown(reason)),
             Err(late) => Err(RegionError::outcome_unknown(late.message)),
         }
     }

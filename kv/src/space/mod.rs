@@ -104,8 +104,8 @@ pub struct Namespaces {
     known: Arc<RwLock<BTreeMap<String, Namespace>>>,
 }
 
-fn corrupt(what: &str) -> SpaceError {
-    SpaceError::Kv(Error::Corrupt(format!("{what} of the public KV service does not decode")))
+fn corrupt(description: &str) -> SpaceError {
+    SpaceError::Kv(Error::Corrupt(format!("{description} of the public KV service does not decode")))
 }
 
 /// Checks that a key's length is within the limits.
@@ -195,8 +195,8 @@ impl Namespaces {
 
     /// Looks up a namespace by name. Fails with `SpaceError::NoNamespace` if there is none.
     pub async fn find(&self, name: &str) -> Result<Namespace> {
-        if let Some(known) = self.known.read().get(name) {
-            return Ok(known.clone());
+        if let Some(cached) = self.known.read().get(name) {
+            return Ok(cached.clone());
         }
         keys::check_name(name).map_err(SpaceError::Bad)?;
         let record = self.client.get_latest(&keys::registry_key(name)).await?;
@@ -222,17 +222,17 @@ impl Namespaces {
     }
 
     /// Returns the values of the keys at one instant, in the requested order.
-    pub async fn get(&self, namespace: &Namespace, asked: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
-        check_keys(asked)?;
-        let records = self.stored(namespace, asked).await?;
+    pub async fn get(&self, namespace: &Namespace, requested_keys: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
+        check_keys(requested_keys)?;
+        let records = self.stored(namespace, requested_keys).await?;
         let value =
             |record: Option<Bytes>| record.map(|r| keys::decode_value(r).ok_or_else(|| corrupt("a value"))).transpose();
         records.into_iter().map(value).collect()
     }
 
     /// Like `get`, but returns the stored records without decoding them, so that it works for both namespace modes.
-    pub async fn stored(&self, namespace: &Namespace, asked: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
-        let encoded: Vec<_> = asked.iter().map(|key| keys::encode(namespace.keyspace, key)).collect();
+    pub async fn stored(&self, namespace: &Namespace, requested_keys: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
+        let encoded: Vec<_> = requested_keys.iter().map(|key| keys::encode(namespace.keyspace, key)).collect();
         match &encoded[..] {
             [one] => Ok(vec![self.client.get_latest(one).await?]),
             many => Ok(self.client.begin().await?.get_many(many).await?),

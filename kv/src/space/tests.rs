@@ -18,21 +18,21 @@ fn b(text: &str) -> Bytes {
 }
 
 async fn strong(spaces: &Namespaces) -> Namespace {
-    let made = spaces.create("things", Mode::Strong).await.unwrap();
-    assert_eq!(made.keyspace, 1000, "the borders of the tests' regions are inside");
-    made
+    let namespace = spaces.create("things", Mode::Strong).await.unwrap();
+    assert_eq!(namespace.keyspace, 1000, "the borders of the tests' regions are inside");
+    namespace
 }
 
 #[tokio::test]
 async fn names_are_made_once() {
     let (local, spaces) = local();
-    let made = strong(&spaces).await;
-    assert_eq!(spaces.create("things", Mode::Strong).await, Ok(made.clone()));
+    let namespace = strong(&spaces).await;
+    assert_eq!(spaces.create("things", Mode::Strong).await, Ok(namespace.clone()));
     assert_eq!(spaces.create("things", Mode::Eventual).await, Err(SpaceError::OtherMode("things".into())));
     assert_eq!(spaces.find("nothing").await, Err(SpaceError::NoNamespace("nothing".into())));
     assert!(matches!(spaces.find("No!").await, Err(SpaceError::Bad(_))));
     let elsewhere = Namespaces::new(local.client.clone());
-    assert_eq!(elsewhere.find("things").await, Ok(made.clone()));
+    assert_eq!(elsewhere.find("things").await, Ok(namespace.clone()));
     spaces.create("events", Mode::Eventual).await.unwrap();
     let names: Vec<_> = elsewhere.list().await.unwrap().into_iter().map(|n| n.name).collect();
     assert_eq!(names, ["events", "things"]);
@@ -47,11 +47,11 @@ async fn what_is_written_is_read_over_regions() {
     let space = strong(&spaces).await;
     let changes: Vec<_> = (0..8).map(|i| (b(&format!("k{i}")), Some(b(&format!("v{i}"))))).collect();
     spaces.write(&space, &changes).await.unwrap();
-    let asked = [b("k7"), b("none"), b("k1")];
-    assert_eq!(spaces.get(&space, &asked).await.unwrap(), [Some(b("v7")), None, Some(b("v1"))]);
+    let keys = [b("k7"), b("none"), b("k1")];
+    assert_eq!(spaces.get(&space, &keys).await.unwrap(), [Some(b("v7")), None, Some(b("v1"))]);
     spaces.write(&space, &[(b("k1"), None), (b("k7"), Some(b("")))]).await.unwrap();
-    assert_eq!(spaces.get(&space, &asked).await.unwrap(), [Some(b("")), None, None]);
-    assert_eq!(spaces.get(&space, &asked[2..]).await.unwrap(), [None]);
+    assert_eq!(spaces.get(&space, &keys).await.unwrap(), [Some(b("")), None, None]);
+    assert_eq!(spaces.get(&space, &keys[2..]).await.unwrap(), [None]);
 }
 
 #[tokio::test]
@@ -137,7 +137,7 @@ async fn bad_requests_are_refused() {
     let (_local, spaces) = local();
     let space = strong(&spaces).await;
     let bad = |e: SpaceError| match e {
-        SpaceError::Bad(why) => why,
+        SpaceError::Bad(reason) => reason,
         other => panic!("{other}"),
     };
     let write = async |changes: &[Change]| bad(spaces.write(&space, changes).await.unwrap_err());

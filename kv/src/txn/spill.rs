@@ -51,7 +51,7 @@ pub fn spill(
     for (at, mutation) in request.mutations.iter().enumerate() {
         let key = &mutation.key;
         let mut lock = match reader.lock(key)? {
-            Some(own) if own.start_ts == start_ts => match over(reader, own, request, mutation)? {
+            Some(own_lock) if own_lock.start_ts == start_ts => match over(reader, own_lock, request, mutation)? {
                 OwnLockAction::Stands => continue,
                 OwnLockAction::Replaced(lock) => lock,
                 OwnLockAction::Refused(kind) => return refuse(kind),
@@ -144,12 +144,12 @@ fn first(request: &PrewriteRequest, mutation: &Mutation) -> Lock {
 
 fn over(
     reader: &Reader<'_>,
-    own: Lock,
+    own_lock: Lock,
     request: &PrewriteRequest,
     mutation: &Mutation,
 ) -> Result<OwnLockAction, MvccError> {
     let key = &mutation.key;
-    let Some(mut spilled) = own.spilled.clone() else {
+    let Some(mut spilled) = own_lock.spilled.clone() else {
         return Err(MvccError::corrupt(key, "one transaction has locks of two kinds"));
     };
     // Ignore duplicate and late requests, and lock-only mutations, which add nothing to the existing lock.
@@ -159,16 +159,16 @@ fn over(
     }
     let (kind, value) = write_of(mutation);
     let new_value = (kind == WriteKind::Put).then_some(&value);
-    let mut entries = own.history_entries(key)?;
+    let mut entries = own_lock.history_entries(key)?;
     entries.extend(history::decode(key, &mutation.history, new_value)?);
     if is_lock_only {
         let (history, spilled) =
-            (history::encode(entries, own.put_value()), SpillHistory { spill: request.spill, ..spilled });
-        return Ok(OwnLockAction::Replaced(Lock { history, spilled: Some(spilled), ..own }));
+            (history::encode(entries, own_lock.put_value()), SpillHistory { spill: request.spill, ..spilled });
+        return Ok(OwnLockAction::Replaced(Lock { history, spilled: Some(spilled), ..own_lock }));
     }
     let history = history::encode(entries, new_value);
     if oldest(mutation).kind() == MutationKind::Insert {
-        let exists = match own.kind {
+        let exists = match own_lock.kind {
             WriteKind::Put => true,
             WriteKind::Delete => false,
             WriteKind::Lock => reader.exists(key)?,
@@ -179,13 +179,17 @@ fn over(
     }
     // If the key was deleted or moved more than once, keep the first record. Only that one concerns the committed row,
     // which other transactions may be waiting for.
-    let deleted = (own.kind == WriteKind::Delete)
+    let deleted = (own_lock.kind == WriteKind::Delete)
         .then(|| Box::new(RowEnd { generation: spilled.generation, ..RowEnd::default() }));
-    let row_end = own.row_end.clone().or(deleted).or_else(|| mutation.row_end.clone());
-    spilled.earlier.push(SupersededWrite { generation: spilled.generation, kind: own.kind, value: own.value.clone() });
+    let row_end = own_lock.row_end.clone().or(deleted).or_else(|| mutation.row_end.clone());
+    spilled.earlier.push(SupersededWrite {
+        generation: spilled.generation,
+        kind: own_lock.kind,
+        value: own_lock.value.clone(),
+    });
     spilled.earlier.extend(mutation.earlier.iter().map(earlier_of));
     let spilled = SpillHistory { spill: request.spill, generation: mutation.generation, earlier: spilled.earlier };
-    Ok(OwnLockAction::Replaced(Lock { kind, value, spilled: Some(spilled), row_end, history, ..own }))
+    Ok(OwnLockAction::Replaced(Lock { kind, value, spilled: Some(spilled), row_end, history, ..own_lock }))
 }
 
 /// Returns the transaction's oldest write of the key: the first of `mutation.earlier`, or else `mutation` itself. Only

@@ -96,10 +96,10 @@ impl EventualWriter {
 
     /// Returns the values of the keys, in the requested order; they may be stale. If this node still has a queued write
     /// for a key, the newer of that write and the replicated value is returned.
-    pub async fn get(&self, namespace: &Namespace, asked: &[Bytes]) -> Result<Vec<Option<Bytes>>, SpaceError> {
-        space::check_keys(asked)?;
-        let mut values = Vec::with_capacity(asked.len());
-        for key in asked {
+    pub async fn get(&self, namespace: &Namespace, requested_keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, SpaceError> {
+        space::check_keys(requested_keys)?;
+        let mut values = Vec::with_capacity(requested_keys.len());
+        for key in requested_keys {
             // Read the write queue before the region. A write that leaves the queue between the two reads is then found
             // in the region.
             let waiting = self.queue.lock().get(&(namespace.keyspace, key.clone())).cloned();

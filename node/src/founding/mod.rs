@@ -74,11 +74,17 @@ pub struct FoundingState {
 impl FoundingState {
     /// Creates the bootstrap state machine from the node's durable state. `held` is the persisted founding record (the
     /// new cluster's id and first members), if any. `started` tells whether the node's store has ever run.
-    pub fn new(me: Founder, join: &[String], proposal: Proposal, held: Option<FoundingRecord>, started: bool) -> Self {
+    pub fn new(
+        me: Founder,
+        join: &[String],
+        proposal: Proposal,
+        record: Option<FoundingRecord>,
+        started: bool,
+    ) -> Self {
         let mut founders = join.to_vec();
         founders.sort();
         founders.dedup();
-        FoundingState { me, founders, proposal, held, started, conflict: None }
+        FoundingState { me, founders, proposal, held: record, started, conflict: None }
     }
 
     /// Returns the addresses of the other nodes to probe.
@@ -102,27 +108,27 @@ impl FoundingState {
 
     /// Answers another node's bootstrap probe with this node's UUID, its `--join` list, and the cluster that it knows,
     /// if any. The answer is a refusal if the two nodes have the same UUID or different `--join` lists.
-    pub fn answer(&mut self, asked: &ProbeRequest) -> ProbeResponse {
-        let refusal = if asked.uuid == self.me.uuid {
+    pub fn answer(&mut self, request: &ProbeRequest) -> ProbeResponse {
+        let refusal = if request.uuid == self.me.uuid {
             format!(
                 "{} has the data directory of {}: it is a copy, or both addresses are one node; give every node its own \
                  directory and spell its address as in --join",
-                asked.address, self.me.address
+                request.address, self.me.address
             )
-        } else if self.held.is_none() && asked.founders != self.founders {
+        } else if self.held.is_none() && request.founders != self.founders {
             format!(
                 "the --join lists differ: {} has [{}], {} has [{}]; start all founders with the same list",
                 self.me.address,
                 self.founders.join(","),
-                asked.address,
-                asked.founders.join(",")
+                request.address,
+                request.founders.join(",")
             )
         } else {
             String::new()
         };
         // If the probing node is in the `--join` list, remember the conflict, so that this node stops too. A probing
         // node outside the list is only refused.
-        if !refusal.is_empty() && self.founders.contains(&asked.address) {
+        if !refusal.is_empty() && self.founders.contains(&request.address) {
             self.conflict = Some(refusal.clone());
         }
         ProbeResponse {
@@ -141,12 +147,12 @@ impl FoundingState {
     /// has it.
     pub fn accept(&self, record: &FoundingRecord) -> Result<bool, String> {
         let me = &self.me.address;
-        if let Some(held) = &self.held {
-            return match held.cluster_id == record.cluster_id {
+        if let Some(held_record) = &self.held {
+            return match held_record.cluster_id == record.cluster_id {
                 true => Ok(false),
                 false => Err(format!(
                     "{me} belongs to cluster {:x} and does not take the record of {:x}",
-                    held.cluster_id, record.cluster_id
+                    held_record.cluster_id, record.cluster_id
                 )),
             };
         }
@@ -199,11 +205,11 @@ impl FoundingState {
     /// Returns an error message if the probe answers show that a node in the `--join` list belongs to another cluster.
     /// Used after this node has started.
     pub fn stray(&self, answers: &Answers) -> Option<String> {
-        let own = self.held.as_ref()?.cluster_id;
+        let cluster_id = self.held.as_ref()?.cluster_id;
         let foreign = |(at, answer): &(String, Result<ProbeResponse, String>)| {
-            let record = answer.as_ref().ok()?.record.as_ref().filter(|r| r.cluster_id != own)?;
+            let record = answer.as_ref().ok()?.record.as_ref().filter(|r| r.cluster_id != cluster_id)?;
             Some(format!(
-                "this data directory belongs to cluster {own:x}, but {at} of --join to cluster {:x}: start it with the \
+                "this data directory belongs to cluster {cluster_id:x}, but {at} of --join to cluster {:x}: start it with the \
                  addresses of its own cluster, or with an empty directory",
                 record.cluster_id
             ))
@@ -215,9 +221,10 @@ impl FoundingState {
         if let Some(reason) = &self.conflict {
             return Step::Fail(reason.clone());
         }
-        let held: Vec<_> = answers.iter().filter_map(|(at, a)| Some((at, a.as_ref().ok()?.record.as_ref()?))).collect();
-        if let Some((first_at, record)) = held.first() {
-            if let Some((at, other)) = held.iter().find(|(_, r)| r.cluster_id != record.cluster_id) {
+        let records: Vec<_> =
+            answers.iter().filter_map(|(at, a)| Some((at, a.as_ref().ok()?.record.as_ref()?))).collect();
+        if let Some((first_at, record)) = records.first() {
+            if let Some((at, other)) = records.iter().find(|(_, r)| r.cluster_id != record.cluster_id) {
                 return Step::Fail(format!(
                     "{first_at} belongs to cluster {:x}, {at} to {:x}: --join must name one cluster",
                     record.cluster_id, other.cluster_id
@@ -303,7 +310,7 @@ impl FoundingState {
 /// Describes the nodes that did not answer, with the reasons.
 fn missing(answers: &Answers) -> Option<String> {
     let silent: Vec<_> =
-        answers.iter().filter_map(|(at, a)| a.as_ref().err().map(|why| format!("{at} ({why})"))).collect();
+        answers.iter().filter_map(|(at, a)| a.as_ref().err().map(|reason| format!("{at} ({reason})"))).collect();
     (!silent.is_empty()).then(|| format!("no answer from {}", silent.join(", ")))
 }
 

@@ -98,12 +98,12 @@ pub fn regions(record: &FoundingRecord) -> Result<Vec<Region>, String> {
     }
     let regions: Result<Vec<_>, _> = record.regions.iter().cloned().map(Region::try_from).collect();
     let regions = regions.map_err(|e| format!("founding record: {e}"))?;
-    let known = |p: &Peer| record.founders.iter().any(|f| f.id == p.store.0);
+    let is_founder = |p: &Peer| record.founders.iter().any(|f| f.id == p.store.0);
     match regions.first() {
         Some(first) if first.id == proto::PD_REGION => {}
         _ => return Err("founding record without region 1".into()),
     }
-    if !regions.iter().flat_map(|r| &r.peers).all(known) {
+    if !regions.iter().flat_map(|r| &r.peers).all(is_founder) {
         return Err("founding record with a peer on a store it does not name".into());
     }
     Ok(regions)

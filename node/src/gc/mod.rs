@@ -113,8 +113,8 @@ impl OldVersions {
     }
 
     /// Records the safe point that PD granted in response to a heartbeat sent at `asked`.
-    pub fn granted(&self, asked: Instant, grant: &wire::SafePointGrant) {
-        self.service.safe_point_granted(asked, grant);
+    pub fn granted(&self, requested_at: Instant, grant: &wire::SafePointGrant) {
+        self.service.safe_point_granted(requested_at, grant);
     }
 
     /// Deletes obsolete versions in the regions that this store leads, until the node stops.
@@ -124,8 +124,8 @@ impl OldVersions {
         let mut done = None;
         loop {
             self.clock.sleep(PAUSE).await;
-            let look = (self.store.changes(), self.service.collect_below());
-            if done == Some(look) {
+            let progress = (self.store.changes(), self.service.collect_below());
+            if done == Some(progress) {
                 continue;
             }
             let led = self.led();
@@ -135,11 +135,11 @@ impl OldVersions {
             let all = due.is_empty() || self.sweep_all(&due).await.is_ok();
             let garbage = {
                 let swept = self.swept.lock();
-                let known = |replica: &ReplicaStatus| swept.get(&replica.view.region.id).copied();
-                led.iter().any(|replica| known(replica).is_none_or(|swept| swept.may_hold_garbage(replica)))
+                let last_sweep = |replica: &ReplicaStatus| swept.get(&replica.view.region.id).copied();
+                led.iter().any(|replica| last_sweep(replica).is_none_or(|swept| swept.may_hold_garbage(replica)))
             };
             self.garbage.store(garbage, Ordering::Relaxed);
-            done = all.then_some(look);
+            done = all.then_some(progress);
         }
     }
 
@@ -177,8 +177,8 @@ impl OldVersions {
         self.counts.sweeps.fetch_add(1, Ordering::Relaxed);
         // If the only new entries are this sweep's own deletions, they are no reason to sweep again.
         let now = self.store.status(region.id).map_or(replica.applied, |now| now.applied);
-        let own = now.0.checked_sub(replica.applied.0) == Some(proposals);
-        let applied = if own { now } else { replica.applied };
+        let is_own_write = now.0.checked_sub(replica.applied.0) == Some(proposals);
+        let applied = if is_own_write { now } else { replica.applied };
         self.swept
             .lock()
             .insert(region.id, SweepRecord { version: region.epoch.version, applied, safe_point, next_garbage });

@@ -211,11 +211,11 @@ mod tests {
                 self.now_ms += ROUND_MS;
                 let (now, before) = (at(self.now_ms), self.relays());
                 let reports = Vec::from_iter(self.tables.iter().map(|table| table.report(now)));
-                for (own, table) in (0..nodes).zip(&mut self.tables) {
+                for (node, table) in (0..nodes).zip(&mut self.tables) {
                     table.update_routes(now);
-                    let peers = Vec::from_iter((0..nodes).filter(|peer| *peer != own).map(StoreId));
+                    let peers = Vec::from_iter((0..nodes).filter(|peer| *peer != node).map(StoreId));
                     for peer in table.begin_pings(now, &peers) {
-                        let round_trip = round_trip_ms((own.min(peer.0), own.max(peer.0)), self.now_ms / ROUND_MS);
+                        let round_trip = round_trip_ms((node.min(peer.0), node.max(peer.0)), self.now_ms / ROUND_MS);
                         let answer = round_trip.map(|_| reports[peer.0 as usize].clone());
                         table.end_ping(at(self.now_ms + round_trip.unwrap_or(0)), peer, answer);
                     }
@@ -227,9 +227,9 @@ mod tests {
 
         /// Returns (source, target, relay) for each route that is not direct.
         fn relays(&self) -> Vec<(u64, u64, u64)> {
-            let of_node = |(own, table): (u64, &LinkTable)| {
+            let of_node = |(node, table): (u64, &LinkTable)| {
                 let statuses = table.statuses(at(self.now_ms)).into_iter();
-                statuses.filter_map(move |status| Some((own, status.peer.0, status.relay?.0)))
+                statuses.filter_map(move |status| Some((node, status.peer.0, status.relay?.0)))
             };
             (0..).zip(&self.tables).flat_map(of_node).collect()
         }

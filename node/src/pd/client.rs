@@ -215,10 +215,10 @@ impl PdClient {
     }
 
     /// Records that `asked` is not PD, and that `hint` may be.
-    fn learn(&self, asked: StoreId, hint: Option<StoreId>) {
+    fn learn(&self, asked_store: StoreId, hint: Option<StoreId>) {
         // Ignore a hint that points back to `asked`, which has just said that it is not PD. Try the other stores
         // instead.
-        self.inner.target.lock().leader = hint.filter(|h| *h != asked);
+        self.inner.target.lock().leader = hint.filter(|h| *h != asked_store);
     }
 
     fn answered(&self, store: StoreId) {
@@ -262,7 +262,7 @@ impl PdClient {
         let store = self.pick().ok_or("region 1 has no known peers")?;
         match local {
             // Ask this node even though it is not PD, because its refusal may name the current leader of region 1.
-            Some((own, role)) if own == store => Ok(PdEndpoint::Here(own, role)),
+            Some((local_store, role)) if local_store == store => Ok(PdEndpoint::Here(local_store, role)),
             _ => match self.inner.drivers.book.address(store) {
                 Some(address) => Ok(PdEndpoint::There(store, address)),
                 None => {
@@ -293,14 +293,14 @@ impl PdClient {
     }
 
     /// Completes when this node's replica of region 1 (if it has one) learns that another store than `asked` leads.
-    async fn moved_from(&self, asked: StoreId) -> StoreId {
+    async fn moved_from(&self, asked_store: StoreId) -> StoreId {
         let Some(role) = self.inner.local.read().as_ref().map(|(_, role)| role.clone()) else {
             return std::future::pending().await;
         };
         loop {
             self.inner.moved.notified().await;
             let leader = role.leadership().borrow().leader;
-            if let Some(new) = leader.map(|l| l.store).filter(|l| *l != asked) {
+            if let Some(new) = leader.map(|l| l.store).filter(|l| *l != asked_store) {
                 return new;
             }
         }
@@ -456,14 +456,14 @@ impl PdClient {
                 }
                 queue.waiting.drain(..count).collect::<Vec<_>>()
             };
-            let (count, spare, asked) =
+            let (count, spare, requested_at) =
                 (waiting.len() as u32 + SPARE_TIMESTAMPS, SPARE_TIMESTAMPS, self.inner.drivers.clock.now());
             let answer = match self.call(Body::Timestamp(TimestampRequest { count, spare }), self.deadline()).await {
                 Ok(Out::Timestamp(t)) if t.count == count && t.last >= u64::from(count) => {
                     // The waiting callers get the newest timestamps of the batch. The older ones are kept as prefetched
                     // timestamps for `spare_timestamp`.
                     let (first, spare) = (t.last - u64::from(count) + 1, u64::from(spare));
-                    self.inner.timestamps.lock().spare = (first..first + spare, asked);
+                    self.inner.timestamps.lock().spare = (first..first + spare, requested_at);
                     Ok(first + spare - 1)
                 }
                 Ok(_) => Err(odd_answer()),
@@ -509,11 +509,11 @@ impl kv::Pd for PdClient {
     }
 
     fn spare_timestamp(&self) -> Option<Timestamp> {
-        if let Some(own) = self.inner.local.read().as_ref().and_then(|(_, role)| role.try_spare_timestamp()) {
-            return Some(own);
+        if let Some(spare_ts) = self.inner.local.read().as_ref().and_then(|(_, role)| role.try_spare_timestamp()) {
+            return Some(spare_ts);
         }
-        let (spare, asked) = &mut self.inner.timestamps.lock().spare;
-        spare.next().filter(|_| self.inner.drivers.clock.now().since(*asked) < SPARE_LIFETIME).map(Timestamp)
+        let (spare, requested_at) = &mut self.inner.timestamps.lock().spare;
+        spare.next().filter(|_| self.inner.drivers.clock.now().since(*requested_at) < SPARE_LIFETIME).map(Timestamp)
     }
 
     fn is_remote(&self) -> bool {

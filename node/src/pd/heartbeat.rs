@@ -98,12 +98,12 @@ impl ReplicaSummary {
         if last.changes != changes {
             return ReplicaSummary { changes, replicas: store.statuses() };
         }
-        let mut look = last;
-        let first = look.replicas.first_mut().filter(|r| r.view.region.id == PD_REGION);
-        if let Some((known, now)) = first.zip(store.status(PD_REGION)) {
-            *known = now;
+        let mut summary = last;
+        let first = summary.replicas.first_mut().filter(|r| r.view.region.id == PD_REGION);
+        if let Some((reported, now)) = first.zip(store.status(PD_REGION)) {
+            *reported = now;
         }
-        look
+        summary
     }
 
     /// Returns PD's region, if this store leads it.
@@ -156,30 +156,30 @@ fn told(replica: &ReplicaStatus) -> ReportedRegion {
 impl Reporter {
     /// Includes a region in the next heartbeat to PD, even if its replica's status is unchanged.
     fn outdate(&mut self, region: RegionId) {
-        if let Some(told) = self.reported.get_mut(&region) {
-            (told.is_outdated, self.settled) = (true, None);
+        if let Some(reported) = self.reported.get_mut(&region) {
+            (reported.is_outdated, self.settled) = (true, None);
         }
     }
 
-    fn due<'a>(&self, now: Instant, look: &'a ReplicaSummary) -> Option<DueReport<'a>> {
+    fn due<'a>(&self, now: Instant, summary: &'a ReplicaSummary) -> Option<DueReport<'a>> {
         let over = |last: Option<Instant>, after| last.is_none_or(|last| now.since(last) >= after);
-        let (beat, changes) = (over(self.last, BEAT), look.changes);
+        let (beat, changes) = (over(self.last, BEAT), summary.changes);
         let changed = |r: &ReplicaStatus| {
             let (now, before) = (told(r), self.reported.get(&r.view.region.id));
             // If only the region's applied index has changed, report it with the next periodic heartbeat and not at
             // once.
             before.is_none_or(|b| b.matters() != now.matters() || (beat && *b != now))
         };
-        let leads_pd = look.pd_region().is_some();
+        let leads_pd = summary.pd_region().is_some();
         if self.settled == Some(changes)
             && !over(self.last_full, FULL)
             && self.reported.contains_key(&PD_REGION) == leads_pd
         {
-            let regions: Vec<_> = look.pd_region().into_iter().filter(|r| changed(r)).collect();
+            let regions: Vec<_> = summary.pd_region().into_iter().filter(|r| changed(r)).collect();
             let leaders = self.leaders;
             return (beat || !regions.is_empty()).then_some(DueReport { full: false, beat, changes, regions, leaders });
         }
-        let serving: Vec<_> = look.replicas.iter().filter(|r| r.view.serves).collect();
+        let serving: Vec<_> = summary.replicas.iter().filter(|r| r.view.serves).collect();
         let leaders = serving.len();
         // Only a full report can tell PD that this store no longer leads a region.
         let led: BTreeSet<_> = serving.iter().map(|r| r.view.region.id).collect();
@@ -249,23 +249,23 @@ impl Heartbeat {
     pub async fn run(self: Arc<Self>) {
         let (mut region_one, mut ended) = (self.store.watch(PD_REGION), self.steps.ended());
         let (mut reporter, mut trouble, mut cpu) = (Reporter::default(), String::new(), CpuMeter::default());
-        let (mut look, mut fitness, mut measuring, mut soon) = (ReplicaSummary::default(), self.fitness(), true, 0);
+        let (mut summary, mut fitness, mut measuring, mut soon) = (ReplicaSummary::default(), self.fitness(), true, 0);
         loop {
-            let seen = look.changes;
-            look = ReplicaSummary::of(&self.store, look);
-            measuring |= look.changes != seen;
+            let seen = summary.changes;
+            summary = ReplicaSummary::of(&self.store, summary);
+            measuring |= summary.changes != seen;
             let now = self.clock.now();
             if std::mem::replace(&mut fitness, self.fitness()) != fitness {
                 reporter.last = None;
             }
             self.load.take_news().into_iter().for_each(|region| reporter.outdate(region));
-            if let Some(due) = reporter.due(now, &look) {
+            if let Some(due) = reporter.due(now, &summary) {
                 if measuring {
-                    let serving: Vec<_> = look.replicas.iter().filter(|r| r.view.serves).collect();
+                    let serving: Vec<_> = summary.replicas.iter().filter(|r| r.view.serves).collect();
                     measuring = self.sizes.round(&self.store, &*self.drivers.engine, &serving);
                 }
-                let request = self.request(now, &due, &look.replicas, cpu.percent(now, (self.drivers.cpu)()));
-                let (asked, answer) = (self.clock.now(), self.pd.heartbeat(request).await);
+                let request = self.request(now, &due, &summary.replicas, cpu.percent(now, (self.drivers.cpu)()));
+                let (requested_at, answer) = (self.clock.now(), self.pd.heartbeat(request).await);
                 let refusal_text = match &answer {
                     Ok(answer) => answer.refusal.clone(),
                     Err(reason) => reason.clone(),
@@ -276,7 +276,7 @@ impl Heartbeat {
                     continue;
                 };
                 if let Some(grant) = &answer.safe_point {
-                    self.old_versions.granted(asked, grant);
+                    self.old_versions.granted(requested_at, grant);
                 }
                 if answer.may_replace {
                     self.store.damage().allow_replacement();
@@ -519,8 +519,8 @@ mod tests {
         let now = Instant(Duration::from_millis(ms));
         // Fake the store's change counter with a hash of the replicas, so that equal input counts as unchanged.
         let changes = replicas.iter().map(|r| r.view.region.id.0 * 1_000 + r.applied.0).sum();
-        let look = ReplicaSummary { changes, replicas: replicas.to_vec() };
-        let due = r.due(now, &look)?;
+        let summary = ReplicaSummary { changes, replicas: replicas.to_vec() };
+        let due = r.due(now, &summary)?;
         let ids = due.regions.iter().map(|r| r.view.region.id.0).collect();
         let again = r.taken(now, pd_term, &due);
         Some((due.full, ids, again))

@@ -31,11 +31,11 @@ impl RegionOne {
     /// Updates the epoch from an epoch mismatch. Returns whether it has changed, so that the caller can retry.
     fn learn(&self, error: &RegionError) -> bool {
         let Some(Kind::EpochMismatch(now)) = &error.kind else { return false };
-        let told = now.regions.iter().find(|r| r.id == PD_REGION.0).and_then(|r| r.epoch);
+        let reported_epoch = now.regions.iter().find(|r| r.id == PD_REGION.0).and_then(|r| r.epoch);
         let mut epoch = self.epoch.lock();
-        match told.map(Epoch::from) {
-            Some(told) if told != *epoch => {
-                *epoch = told;
+        match reported_epoch.map(Epoch::from) {
+            Some(reported_epoch) if reported_epoch != *epoch => {
+                *epoch = reported_epoch;
                 true
             }
             _ => false,

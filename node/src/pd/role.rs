@@ -242,8 +242,11 @@ impl PdRole {
         };
         let until = self.clock.now() + Duration::from_millis(wait_ms.min(MAX_WAIT_MS));
         let Some(service) = self.running.read().clone() else { return error(self.not_pd()) };
-        if let (Some(header), Some(Body::Timestamp(asked))) = (&request.header, &request.body) {
-            self.count_timestamps(StoreId(header.caller_store), asked.count.saturating_sub(asked.spare));
+        if let (Some(header), Some(Body::Timestamp(timestamp_request))) = (&request.header, &request.body) {
+            self.count_timestamps(
+                StoreId(header.caller_store),
+                timestamp_request.count.saturating_sub(timestamp_request.spare),
+            );
         }
         let request = match request.body {
             Some(Body::ReportWaits(report)) => return self.waits_reported(report),

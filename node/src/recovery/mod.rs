@@ -54,8 +54,8 @@ impl From<EngineError> for RecoveryError {
     }
 }
 
-fn refused<T>(why: impl Into<String>) -> Result<T, RecoveryError> {
-    Err(RecoveryError::Refused(why.into()))
+fn refused<T>(reason: impl Into<String>) -> Result<T, RecoveryError> {
+    Err(RecoveryError::Refused(reason.into()))
 }
 
 /// The data directory of a stopped store, opened to list its replicas or to apply an unsafe recovery.
@@ -83,11 +83,11 @@ impl StoppedStore {
         let founders = self.identity.record.iter().flat_map(|r| &r.founders).map(|s| s.id);
         let regions = found.iter().flat_map(|r| r.unapplied_memberships.iter().chain([&r.region]));
         let members = regions.flat_map(|region| &region.peers).map(|peer| peer.store.0);
-        let told = self.identity.addresses()?;
-        let mut known: Vec<_> =
-            founders.chain(members).chain(told.iter().map(|s| s.id)).chain([self.store.0]).collect();
-        known.sort_unstable();
-        known.dedup();
+        let addresses = self.identity.addresses()?;
+        let mut known_founders: Vec<_> =
+            founders.chain(members).chain(addresses.iter().map(|s| s.id)).chain([self.store.0]).collect();
+        known_founders.sort_unstable();
+        known_founders.dedup();
         let replica = |r: &SurvivingReplica| ReplicaRemains {
             region: Some((&r.region).into()),
             applied_index: r.applied.index.0,
@@ -104,7 +104,7 @@ impl StoppedStore {
             uuid: self.identity.uuid.clone(),
             boot_id: self.identity.boot_id,
             replicas: found.iter().map(replica).collect(),
-            known_stores: known,
+            known_stores: known_founders,
         })
     }
 
@@ -177,17 +177,17 @@ impl StoppedStore {
         let mine = plan.rescues.iter().filter(|r| r.store_id == self.store.0).map(region_of);
         let mut waiting: Vec<RegionId> = mine.collect();
         while !waiting.is_empty() {
-            let (mut failed, mut why) = (Vec::new(), None);
+            let (mut failed, mut reason) = (Vec::new(), None);
             for &id in &waiting {
                 if here(id)?.is_none() {
                     continue;
                 }
                 if let Err(error) = catch_up(&self.engine, &*self.log, self.store, id) {
                     failed.push(id);
-                    why.get_or_insert(error);
+                    reason.get_or_insert(error);
                 }
             }
-            match why {
+            match reason {
                 Some(error) if failed.len() == waiting.len() => return Err(error.into()),
                 _ => waiting = failed,
             }

@@ -50,16 +50,16 @@ pub struct RecoveryOptions<'a> {
 
 /// Makes a recovery plan from the surviving stores' reports (`surveys`). Fails with the reason if there is no safe
 /// plan.
-pub fn make(surveys: &[RecoverySurvey], wishes: &RecoveryOptions<'_>) -> Result<RecoveryPlan, String> {
-    let lost: BTreeSet<StoreId> = wishes.lost.iter().copied().collect();
+pub fn make(surveys: &[RecoverySurvey], recovery_options: &RecoveryOptions<'_>) -> Result<RecoveryPlan, String> {
+    let lost: BTreeSet<StoreId> = recovery_options.lost.iter().copied().collect();
     check_stores(surveys, &lost)?;
     let regions = by_region(surveys)?;
     let mut rescues = Vec::new();
     let mut left_alone = 0;
-    for known in regions.values().filter(|k| !wishes.leave.contains(&k.region.id.0)) {
-        match known.memberships().all(|region| has_quorum(&region, &lost)) {
+    for known_replicas in regions.values().filter(|k| !recovery_options.leave.contains(&k.region.id.0)) {
+        match known_replicas.memberships().all(|region| has_quorum(&region, &lost)) {
             true => left_alone += 1,
-            false => rescues.push(rescue(known, &lost)?),
+            false => rescues.push(rescue(known_replicas, &lost)?),
         }
     }
     if rescues.is_empty() {
@@ -68,17 +68,17 @@ pub fn make(surveys: &[RecoverySurvey], wishes: &RecoveryOptions<'_>) -> Result<
              start the nodes, PD repairs the rest"
         ));
     }
-    let kept: Vec<_> = regions.values().filter(|k| !wishes.leave.contains(&k.region.id.0)).collect();
-    rescues.iter_mut().try_for_each(|rescue| narrow(&kept, rescue))?;
+    let kept_regions: Vec<_> = regions.values().filter(|k| !recovery_options.leave.contains(&k.region.id.0)).collect();
+    rescues.iter_mut().try_for_each(|rescue| narrow(&kept_regions, rescue))?;
     let all = || surveys.iter().flat_map(|s| &s.replicas);
     let conf_vers = all().filter_map(|r| r.region.as_ref()?.epoch).map(|e| e.conf_ver);
     Ok(RecoveryPlan {
         format: FORMAT,
         cluster_id: surveys[0].cluster_id,
-        plan_id: wishes.plan_id,
+        plan_id: recovery_options.plan_id,
         lost_stores: lost.iter().map(|s| s.0).collect(),
         sites: surveys.iter().map(site).collect(),
-        holes: holes(kept.iter().map(|k| &k.region.range)).iter().map(Into::into).collect(),
+        holes: holes(kept_regions.iter().map(|k| &k.region.range)).iter().map(Into::into).collect(),
         left_alone,
         conf_ver_floor: conf_vers.max().unwrap_or(0) + CONF_VERS_SKIPPED,
         term_floor: all().map(|r| r.term.max(r.last_term)).max().unwrap_or(0) + TERMS_SKIPPED,
@@ -112,19 +112,23 @@ fn check_stores(surveys: &[RecoverySurvey], lost: &BTreeSet<StoreId>) -> Result<
             return Err(format!("store {} is surveyed twice", survey.store_id));
         }
     }
-    let known: BTreeSet<_> = surveys.iter().flat_map(|s| &s.known_stores).map(|id| StoreId(*id)).collect();
-    let unknown: Vec<_> = lost.iter().filter(|s| !known.contains(s)).collect();
+    let known_stores: BTreeSet<_> = surveys.iter().flat_map(|s| &s.known_stores).map(|id| StoreId(*id)).collect();
+    let unknown: Vec<_> = lost.iter().filter(|s| !known_stores.contains(s)).collect();
     if !unknown.is_empty() {
-        return Err(format!("no surveyed store has heard of store {}: known are {}", names(unknown), names(&known)));
+        return Err(format!(
+            "no surveyed store has heard of store {}: known are {}",
+            names(unknown),
+            names(&known_stores)
+        ));
     }
     if lost.is_empty() {
-        return Err(format!("which stores are lost? Known are {}", names(&known)));
+        return Err(format!("which stores are lost? Known are {}", names(&known_stores)));
     }
     let both: Vec<_> = lost.intersection(&surveyed).collect();
     if !both.is_empty() {
         return Err(format!("store {} is named lost and surveyed: it is here", names(both)));
     }
-    let missing: Vec<_> = known.iter().filter(|s| !lost.contains(s) && !surveyed.contains(s)).collect();
+    let missing: Vec<_> = known_stores.iter().filter(|s| !lost.contains(s) && !surveyed.contains(s)).collect();
     match missing.is_empty() {
         true => Ok(()),
         false => Err(format!(
@@ -141,14 +145,15 @@ fn by_region(surveys: &[RecoverySurvey]) -> Result<BTreeMap<u64, KnownReplicas<'
         for remains in &survey.replicas {
             let region = remains.region.clone().ok_or("a survey with a replica of no region")?;
             let region = Region::try_from(region).map_err(|e| format!("survey of store {}: {e}", store.0))?;
-            let known = regions
+            let known_replicas = regions
                 .entry(region.id.0)
                 .or_insert_with(|| KnownReplicas { region: region.clone(), replicas: Vec::new() });
-            if (region.epoch.version, region.epoch.conf_ver) > (known.region.epoch.version, known.region.epoch.conf_ver)
+            if (region.epoch.version, region.epoch.conf_ver)
+                > (known_replicas.region.epoch.version, known_replicas.region.epoch.conf_ver)
             {
-                known.region = region.clone();
+                known_replicas.region = region.clone();
             }
-            known.replicas.push((store, remains, region));
+            known_replicas.replicas.push((store, remains, region));
         }
     }
     Ok(regions)
@@ -167,8 +172,8 @@ pub(super) fn has_quorum(region: &Region, lost: &BTreeSet<StoreId>) -> bool {
     enough(&incoming) && (!joint || enough(&outgoing))
 }
 
-fn rescue(known: &KnownReplicas<'_>, lost: &BTreeSet<StoreId>) -> Result<Rescue, String> {
-    let id = known.region.id.0;
+fn rescue(known_replicas: &KnownReplicas<'_>, lost: &BTreeSet<StoreId>) -> Result<Rescue, String> {
+    let id = known_replicas.region.id.0;
     let usable = |(store, remains, region): &&(StoreId, &ReplicaRemains, Region)| {
         !remains.taking_snapshot && !lost.contains(store) && region.peer_on(*store).is_some()
     };
@@ -176,14 +181,14 @@ fn rescue(known: &KnownReplicas<'_>, lost: &BTreeSet<StoreId>) -> Result<Rescue,
         let votes = region.peer_on(*store).is_some_and(|p| p.role != PeerRole::Learner);
         (remains.last_term, remains.last_index, remains.applied_index, votes, std::cmp::Reverse(*store))
     };
-    let Some((store, remains, region)) = known.replicas.iter().filter(usable).max_by_key(newest) else {
+    let Some((store, remains, region)) = known_replicas.replicas.iter().filter(usable).max_by_key(newest) else {
         return Err(format!(
             "region {id} lost its quorum, and none of its replicas that are left can go on (a snapshot is half taken, or \
              the store is no member any more): start those stores once, or leave the region out (--leave {id})"
         ));
     };
     let peer = region.peer_on(*store).ok_or("a replica without a peer")?;
-    let others = known.replicas.iter().map(|(other, ..)| other.0).filter(|other| *other != store.0);
+    let others = known_replicas.replicas.iter().map(|(other, ..)| other.0).filter(|other| *other != store.0);
     Ok(Rescue {
         region: Some(region.into()),
         store_id: store.0,

@@ -120,8 +120,8 @@ impl Runner for Surveys {
                 let lost: Vec<_> = ids(args.take_key("lost").unwrap_or(""))?.into_iter().map(StoreId).collect();
                 let leave = ids(args.take_key("leave").unwrap_or(""))?;
                 let surveys: Vec<_> = self.0.values().cloned().collect();
-                let made = plan::make(&surveys, &RecoveryOptions { lost: &lost, leave: &leave, plan_id: 1 });
-                made.map_or_else(|refusal| format!("refused: {refusal}"), |plan| show(&plan))
+                let recovery_plan = plan::make(&surveys, &RecoveryOptions { lost: &lost, leave: &leave, plan_id: 1 });
+                recovery_plan.map_or_else(|refusal| format!("refused: {refusal}"), |plan| show(&plan))
             }
             other => return Err(format!("unknown command {other}").into()),
         };
@@ -162,8 +162,8 @@ fn a_plan_is_carried_out_once_and_only_where_it_was_made_for() {
     assert_eq!(stopped().apply(&plan, 9_000).unwrap(), done, "twice is once");
     let window = engine.snapshot().get(Cf::Data, &pd::keys::window()).unwrap().unwrap();
     assert!(pd::keys::decode_u64(&window).unwrap() > 9_000);
-    let told = stopped().identity.pd_region().unwrap().unwrap();
-    assert_eq!(told.peers.iter().map(|p| p.store_id).collect::<Vec<_>>(), [1]);
+    let pd_region = stopped().identity.pd_region().unwrap().unwrap();
+    assert_eq!(pd_region.peers.iter().map(|p| p.store_id).collect::<Vec<_>>(), [1]);
 
     // A second plan finds nothing to recover, and a plan is refused if the store has run since its survey.
     let again = stopped().survey().unwrap();

@@ -130,8 +130,8 @@ async fn a_pd_that_is_cut_off_serves_nobody() {
     wait_for("another PD", new_pd).await;
     let newest = hosts[others[0]].node.pd_client().timestamp().await.expect("PD answers");
     // The old PD must not issue a timestamp below one that the new PD has already issued.
-    let asked = tokio::time::timeout(Duration::from_secs(1), hosts[old].node.pd_client().timestamp()).await;
-    assert!(!matches!(asked, Ok(Ok(stale)) if stale <= newest), "a timestamp of the past");
+    let response = tokio::time::timeout(Duration::from_secs(1), hosts[old].node.pd_client().timestamp()).await;
+    assert!(!matches!(response, Ok(Ok(stale)) if stale <= newest), "a timestamp of the past");
     hosts[old].cut(false);
     wait_for("the old one to find the new PD", async || {
         hosts[old].node.pd_client().timestamp().await.is_ok_and(|ts| ts > newest)
@@ -196,8 +196,8 @@ async fn a_draining_node_hands_its_leaderships_over() {
     ready(&hosts[0]).await;
     hosts[0].node.drain(Duration::from_secs(5)).await;
     let leads = |host: &Host| {
-        let own = host.node.store().expect("runs").0;
-        host.node.replicas().iter().filter(|r| r.leader.is_some_and(|l| l.store_id == own)).count()
+        let store_id = host.node.store().expect("runs").0;
+        host.node.replicas().iter().filter(|r| r.leader.is_some_and(|l| l.store_id == store_id)).count()
     };
     assert_eq!(leads(&hosts[0]), 0);
     write(&hosts[0], 9, "drained").await.expect("others lead");

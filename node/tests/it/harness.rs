@@ -281,10 +281,10 @@ pub async fn three(net: &Net) -> Vec<Host> {
 }
 
 /// Waits until `condition` holds.
-pub async fn wait_for(what: &str, mut condition: impl AsyncFnMut() -> bool) {
+pub async fn wait_for(description: &str, mut condition: impl AsyncFnMut() -> bool) {
     let deadline = StdInstant::now() + PATIENCE;
     while !condition().await {
-        assert!(StdInstant::now() < deadline, "waited in vain for: {what}");
+        assert!(StdInstant::now() < deadline, "waited in vain for: {description}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

@@ -63,5 +63,5 @@ async fn a_rotten_record_is_named_and_who_does_not_answer_too() {
     assert!(silent[0].store_id == difference.store_id && !silent[0].trouble.is_empty(), "{silent:?}");
     let none = VerifyRegionRequest { region_id: 999, mark: 0, wait_ms: 0 };
     let refused = hosts[0].node.verifier().verify(&none).await;
-    assert!(matches!(&refused, Err(PdError::Refused(why)) if why.contains("no region 999")), "{refused:?}");
+    assert!(matches!(&refused, Err(PdError::Refused(reason)) if reason.contains("no region 999")), "{refused:?}");
 }

@@ -17,8 +17,8 @@ pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
         return None;
     }
     let stores = SchedulingView::stores_of(&view.region);
-    let kept = Vec::from_iter(stores.iter().copied().filter(|store| eligibility.allows(*store)));
-    let to = placement::best_store(survey, view, &kept, &stores)?;
+    let allowed_stores = Vec::from_iter(stores.iter().copied().filter(|store| eligibility.allows(*store)));
+    let to = placement::best_store(survey, view, &allowed_stores, &stores)?;
     let steps = placement::replace(survey, view, &[to], &[from])?;
     let reason = format!("{from} is outside {}; {to} takes its replica", survey.policy(view).constraints);
     Some(plan(view, Kind::Repair, "constraints", steps, reason))

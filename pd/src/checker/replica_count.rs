@@ -20,17 +20,17 @@ pub fn wanted(survey: &SchedulingView<'_>, view: &RegionView) -> usize {
         (s.takes_replicas() && eligibility.allows(s.store))
             || (view.is_on(s.store) && !is_lost(survey, s.store) && s.state != StoreState::Draining)
     };
-    let own = view.region.peers.iter().filter_map(|peer| survey.site(peer.store));
+    let sites = view.region.peers.iter().filter_map(|peer| survey.site(peer.store));
     let others = survey.sites().filter(|s| !view.is_on(s.store));
-    let most = own.chain(others).filter(|s| may(s)).take(eligibility.replicas).count().max(1);
+    let most = sites.chain(others).filter(|s| may(s)).take(eligibility.replicas).count().max(1);
     most - usize::from(most % 2 == 0)
 }
 
 /// Plans adding or removing voters if the region has too few or too many.
 pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
-    let (voters, wanted) = (view.voters().count(), wanted(survey, view));
-    match voters.cmp(&wanted) {
-        std::cmp::Ordering::Less => too_few(survey, view, wanted - voters),
+    let (voters, target_count) = (view.voters().count(), wanted(survey, view));
+    match voters.cmp(&target_count) {
+        std::cmp::Ordering::Less => too_few(survey, view, target_count - voters),
         std::cmp::Ordering::Greater => too_many(survey, view),
         std::cmp::Ordering::Equal => None,
     }
@@ -39,10 +39,10 @@ pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
 fn too_few(survey: &SchedulingView<'_>, view: &RegionView, missing: usize) -> Option<Plan> {
     let here = SchedulingView::stores_of(&view.region);
     let learners: Vec<_> = view.learners().map(|p| p.store).collect();
-    let (mut kept, mut arriving) = (here.clone(), Vec::new());
+    let (mut remaining, mut arriving) = (here.clone(), Vec::new());
     for _ in learners.len()..missing {
-        let to = placement::best_store(survey, view, &kept, &kept)?;
-        kept.push(to);
+        let to = placement::best_store(survey, view, &remaining, &remaining)?;
+        remaining.push(to);
         arriving.push(to);
     }
     if arriving.is_empty() {
@@ -66,9 +66,9 @@ fn too_few(survey: &SchedulingView<'_>, view: &RegionView, missing: usize) -> Op
 /// 5. It is a follower.
 /// 6. Its store has the most data.
 fn too_many(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
-    let (wanted, eligibility) = (wanted(survey, view), survey.eligibility(view));
+    let (target_count, eligibility) = (wanted(survey, view), survey.eligibility(view));
     // Remove voters only down to the policy's count, even if fewer stores are usable at present.
-    if wanted < eligibility.replicas {
+    if target_count < eligibility.replicas {
         return None;
     }
     let stores: Vec<_> = view.voters().map(|p| p.store).collect();
@@ -88,6 +88,6 @@ fn too_many(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
         )
     })?;
     let steps = placement::replace(survey, view, &[], &[surplus])?;
-    let reason = format!("{} voters, {wanted} are enough", stores.len());
+    let reason = format!("{} voters, {target_count} are enough", stores.len());
     Some(plan(view, Kind::Repair, "replica-count", steps, reason))
 }

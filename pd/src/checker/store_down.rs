@@ -21,20 +21,20 @@ pub fn is_lost(survey: &SchedulingView<'_>, store: StoreId) -> bool {
 pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let lost = view.region.peers.iter().find(|p| is_lost(survey, p.store)).filter(|_| !view.is_joint())?;
     let stores = SchedulingView::stores_of(&view.region);
-    let kept: Vec<_> = stores.iter().copied().filter(|s| !is_lost(survey, *s)).collect();
+    let kept_stores: Vec<_> = stores.iter().copied().filter(|s| !is_lost(survey, *s)).collect();
     let repair = |steps, reason| Some(plan(view, Kind::Repair, "store-down", steps, reason));
     if !view.voters().any(|p| p.id == lost.id) {
         let steps = placement::replace(survey, view, &[], &[lost.store])?;
         return repair(steps, format!("a learner on {}, which is down", lost.store));
     }
     // If the region already has a learner, that learner replaces the lost voter.
-    if let Some(learner) = view.learners().find(|p| kept.contains(&p.store)) {
+    if let Some(learner) = view.learners().find(|p| kept_stores.contains(&p.store)) {
         let (promote, demote) = (vec![learner.store], vec![lost.store]);
         let steps = vec![Step::Joint { promote, demote }, Step::Remove { store: lost.store }];
         return repair(steps, format!("{} is down; the learner on {} takes its place", lost.store, learner.store));
     }
-    let to = placement::best_store(survey, view, &kept, &stores)?;
+    let to = placement::best_store(survey, view, &kept_stores, &stores)?;
     let steps = placement::replace(survey, view, &[to], &[lost.store])?;
-    let (left, all) = (kept.len(), stores.len());
+    let (left, all) = (kept_stores.len(), stores.len());
     repair(steps, format!("{} is down; {left} of {all} replicas are left, {to} is to have one", lost.store))
 }

@@ -16,8 +16,8 @@ pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
         |store| survey.site(store).is_some_and(|s| matches!(s.state, StoreState::Draining | StoreState::Removed));
     let from = view.region.peers.iter().find(|p| leaves(p.store))?.store;
     let stores = SchedulingView::stores_of(&view.region);
-    let kept: Vec<_> = stores.iter().copied().filter(|s| !leaves(*s)).collect();
-    let to = placement::best_store(survey, view, &kept, &stores)?;
+    let kept_stores: Vec<_> = stores.iter().copied().filter(|s| !leaves(*s)).collect();
+    let to = placement::best_store(survey, view, &kept_stores, &stores)?;
     let steps = placement::replace(survey, view, &[to], &[from])?;
     let left = survey.site(from).map_or(0, |s| s.replicas);
     let reason = format!("{from} is to be left, it has {left} replicas; {to} takes this one");

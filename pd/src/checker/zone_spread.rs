@@ -25,10 +25,10 @@ pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
         return None;
     }
     let moves = stores.iter().filter_map(|&from| {
-        let kept: Vec<_> = stores.iter().copied().filter(|s| *s != from).collect();
-        let to = placement::best_store(survey, view, &kept, &stores)
+        let kept_stores: Vec<_> = stores.iter().copied().filter(|s| *s != from).collect();
+        let to = placement::best_store(survey, view, &kept_stores, &stores)
             .filter(|to| eligibility.permits_move(&stores, from, *to))?;
-        let after = crowding(survey, kept.into_iter().chain([to]));
+        let after = crowding(survey, kept_stores.into_iter().chain([to]));
         // Among equally good moves, prefer moving a follower.
         (after < now).then_some((after, view.is_led_by(from), from, to))
     });

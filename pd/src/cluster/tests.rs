@@ -117,7 +117,7 @@ fn a_score_near_the_border_does_not_change_the_verdict_to_and_fro() {
             &StoreStatus { store: Some(store.clone()), slow_score, ..StoreStatus::default() },
             0,
         );
-        cluster.store_looks(now).all(|look| look.slow)
+        cluster.store_looks(now).all(|store| store.slow)
     });
     assert_eq!(verdicts, [false, true, true, true, false, false]);
 }

@@ -260,7 +260,7 @@ impl PlanScript {
             _ => StoreState::Up,
         };
         let free = number(args, "free")?.unwrap_or(90);
-        let unfit = ["slow", "stopping", "full"].map(|why| args.take_key(why).is_some());
+        let unfit = ["slow", "stopping", "full"].map(|reason| args.take_key(reason).is_some());
         self.cluster.put_store(wire::Store { id, labels, state: state as i32, ..wire::Store::default() });
         self.disks.retain(|d| d.0 != id);
         self.disks.push((id, [free, number(args, "cpu")?.unwrap_or(0)], unfit));
@@ -298,13 +298,13 @@ impl PlanScript {
     }
 
     fn by_hand(&mut self, args: &mut goldenscript::ArgumentConsumer<'_>) -> Output {
-        let what = args.next_pos().ok_or("what")?.to_string();
+        let description = args.next_pos().ok_or("what")?.to_string();
         let region = RegionId(args.next_pos().ok_or("a region")?.parse()?);
         let other: u64 = args.next_pos().ok_or("a store or region")?.parse()?;
         let from = number(args, "from")?.unwrap_or(0);
         let survey = SchedulingView::new(&self.cluster, &self.operators, &self.rules, self.now);
         let view = survey.region(region).ok_or("no such region")?;
-        let steps = match what.as_str() {
+        let steps = match description.as_str() {
             "move" => {
                 placement::replace(&survey, view, &[StoreId(other)], &[StoreId(from)]).ok_or("nobody can lead")?
             }

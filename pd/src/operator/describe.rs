@@ -117,10 +117,10 @@ impl FinishedOperator {
     pub fn status(&self, now: ClockReading) -> OperatorStatus {
         let (state, outcome) = match &self.outcome {
             Outcome::Done => (OperatorState::Done, String::new()),
-            Outcome::Cancelled(why) => (OperatorState::Cancelled, why.clone()),
+            Outcome::Cancelled(reason) => (OperatorState::Cancelled, reason.clone()),
             Outcome::Replaced(by) => (OperatorState::Replaced, format!("operator {} took the region", by.0)),
             Outcome::TimedOut(step) => (OperatorState::TimedOut, step.clone()),
-            Outcome::Failed(why) => (OperatorState::Failed, why.clone()),
+            Outcome::Failed(reason) => (OperatorState::Failed, reason.clone()),
         };
         let ran_ms = self.at_ms.saturating_sub(self.operator.since_ms);
         OperatorStatus { state: state as i32, outcome, ran_ms, ..self.operator.status(now) }

@@ -92,13 +92,13 @@ fn astray(op: &Operator, at: usize, view: &RegionView) -> Option<String> {
     if view.region.epoch.version != op.plan.epoch.version && !splits && !merges {
         return Some("the region's borders have changed".into());
     }
-    let own = |stores: Vec<StoreId>| stores.into_iter().filter(|s| !op.loose.contains(s)).collect::<Vec<_>>();
+    let without_loose = |stores: Vec<StoreId>| stores.into_iter().filter(|s| !op.loose.contains(s)).collect::<Vec<_>>();
     let mut now: Vec<_> = view.region.peers.iter().map(|p| p.store).collect();
     now.sort_unstable();
-    let now = own(now);
+    let now = without_loose(now);
     // The region's peers must be those expected either before or after the current step. Both are valid, because a new
     // learner appears at once, but its step counts as done only when it has caught up.
-    if now != own(stores_at(op, at)) && now != own(stores_at(op, at + 1)) {
+    if now != without_loose(stores_at(op, at)) && now != without_loose(stores_at(op, at + 1)) {
         let list: Vec<_> = now.iter().map(ToString::to_string).collect();
         return Some(format!("somebody else changed its peers, they are on {} now", list.join(" ")));
     }

@@ -61,7 +61,7 @@ impl Operators {
         plan: &Plan,
         cluster: &Cluster,
     ) -> Result<Vec<OperatorId>, PlanRejection> {
-        let refuse = |why: String| Err(PlanRejection(why));
+        let refuse = |reason: String| Err(PlanRejection(reason));
         let Some(view) = cluster.region(plan.region) else { return refuse(format!("no region {}", plan.region.0)) };
         if view.leader.is_none() || view.term == Term(0) {
             return refuse(format!("region {} has no leader right now", plan.region.0));
@@ -87,7 +87,7 @@ impl Operators {
         }
         let live = |store| cluster.is_live(now, store);
         match plan.steps.first().and_then(|step| self.unsafe_step(step, view, &live)) {
-            Some(why) => refuse(why),
+            Some(reason) => refuse(reason),
             None => Ok(replaced),
         }
     }
@@ -139,7 +139,7 @@ impl Operators {
         let mut ended = Vec::new();
         for op in self.running.values_mut() {
             match progress::look(op, cluster) {
-                OperatorProgress::Astray(why) => ended.push((op.id, Outcome::Cancelled(why))),
+                OperatorProgress::Astray(reason) => ended.push((op.id, Outcome::Cancelled(reason))),
                 OperatorProgress::At(at) if at == op.plan.steps.len() => {
                     op.at = at;
                     ended.push((op.id, Outcome::Done));
@@ -183,7 +183,7 @@ impl Operators {
         for (id, view) in self.due(now, store, cluster) {
             let op = &self.running[&id];
             let (trouble, step) = match self.unsafe_step(&op.plan.steps[op.at], view, &live) {
-                Some(why) => (Some(why), None),
+                Some(reason) => (Some(reason), None),
                 None => (None, describe::for_store(op, op.at, view, cluster)),
             };
             let Some(op) = self.running.get_mut(&id) else { continue };
@@ -226,9 +226,9 @@ impl Operators {
     }
 
     /// Cancels an operator without undoing its completed steps. Returns `false` if it is not running.
-    pub fn cancel(&mut self, now: ClockReading, id: OperatorId, why: &str) -> bool {
+    pub fn cancel(&mut self, now: ClockReading, id: OperatorId, reason: &str) -> bool {
         let runs = self.running.contains_key(&id);
-        self.end(now, id, Outcome::Cancelled(why.into()));
+        self.end(now, id, Outcome::Cancelled(reason.into()));
         runs
     }
 

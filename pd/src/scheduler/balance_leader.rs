@@ -66,17 +66,17 @@ fn sites<'a>(survey: &'a SchedulingView<'_>) -> Vec<&'a StoreStats> {
 fn one<'a>(
     survey: &SchedulingView<'a>,
     transfers: &mut BTreeMap<StoreId, Transfers<'a>>,
-    taken: &BTreeSet<RegionId>,
+    taken_regions: &BTreeSet<RegionId>,
 ) -> Option<Plan> {
     let sites = sites(survey);
     for from in sites.iter().rev() {
         // With leader counts less than two apart, a transfer would only reverse the imbalance.
         for to in sites.iter().take_while(|to| to.leaders + 2 <= from.leaders) {
-            let own = transfers.entry(from.store).or_insert_with(|| transfers_of(survey, from.store));
-            let Some(views) = own.get(&to.store) else { continue };
+            let store_transfers = transfers.entry(from.store).or_insert_with(|| transfers_of(survey, from.store));
+            let Some(views) = store_transfers.get(&to.store) else { continue };
             // Skip a leader transfer that the `hot_region` scheduler would undo to balance the load.
             let stays = |load: u64| hot_region::evens_out(load, to.load + load, from.load.saturating_sub(load));
-            let goes = |v: &&&RegionView| !taken.contains(&v.id()) && !stays(v.load_at(survey.now).score());
+            let goes = |v: &&&RegionView| !taken_regions.contains(&v.id()) && !stays(v.load_at(survey.now).score());
             let Some(view) = views.iter().rfind(goes) else { continue };
             let reason = format!(
                 "{} leads {} regions, {} leads {}; after: {} and {}",

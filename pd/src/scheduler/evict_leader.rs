@@ -15,10 +15,10 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     let (mut survey, mut plans) = (survey.clone(), Vec::new());
     for view in survey.cluster.views() {
         let Some(site) = view.leader.and_then(|l| survey.site(l.store)) else { continue };
-        let Some(why) = must_leave(site).filter(|_| survey.is_free(view) && !view.is_joint()) else { continue };
+        let Some(cause) = must_leave(site).filter(|_| survey.is_free(view) && !view.is_joint()) else { continue };
         let (from, left) = (site.store, site.leaders);
         let Some(to) = best_leader(&survey, view, &[from]) else { continue };
-        let reason = format!("{from} {why} and leads {left} regions; {to} takes this one");
+        let reason = format!("{from} {cause} and leads {left} regions; {to} takes this one");
         let plan = make(view, Kind::Repair, RULE, vec![Step::TransferLeader { to }], reason);
         if survey.has_room(&plan) {
             survey.count(&plan);

@@ -37,12 +37,12 @@ pub(super) fn evens_out(load: u64, from: u64, to: u64) -> bool {
     from >= BUSY_FROM && load > 0 && load * 8 >= gap && load * 2 <= gap
 }
 
-fn one(survey: &SchedulingView<'_>, taken: &[proto::RegionId]) -> Option<Plan> {
+fn one(survey: &SchedulingView<'_>, taken_regions: &[proto::RegionId]) -> Option<Plan> {
     let mut sites: Vec<&StoreStats> = survey.sites().filter(|s| s.takes_leaders()).collect();
     sites.sort_by_key(|s| (s.load, s.store));
     let from = sites.last().filter(|s| s.load >= BUSY_FROM)?;
-    let led = survey.cluster.led_by(from.store).filter(|v| !taken.contains(&v.id()));
-    let views = Vec::from_iter(led.filter(|v| survey.is_movable(v) && !survey.is_bound(v)));
+    let led_regions = survey.cluster.led_by(from.store).filter(|v| !taken_regions.contains(&v.id()));
+    let views = Vec::from_iter(led_regions.filter(|v| survey.is_movable(v) && !survey.is_bound(v)));
     for to in sites.iter().take_while(|to| to.load < from.load) {
         let fits = |v: &&&RegionView| {
             let load = v.load_at(survey.now).score();

@@ -41,8 +41,8 @@ impl Service {
     ) -> Result<PlanResponse, Failure> {
         let plans = {
             let state = self.state.lock();
-            if let Some(why) = not_yet(&state, now, request) {
-                return Err(Failure::Busy(why));
+            if let Some(reason) = not_yet(&state, now, request) {
+                return Err(Failure::Busy(reason));
             }
             let survey = SchedulingView::new(&state.cluster, &state.operators, &state.rules, now);
             let plans = match &request.kind {
@@ -139,8 +139,8 @@ fn changed_store(
     id: StoreId,
     change: StoreChange,
 ) -> Result<Option<wire::Store>, String> {
-    let known = state.cluster.store(id).ok_or_else(|| format!("no store {}", id.0))?;
-    let is = known.state();
+    let known_store = state.cluster.store(id).ok_or_else(|| format!("no store {}", id.0))?;
+    let is = known_store.state();
     let to = match change {
         StoreChange::None => return Ok(None),
         StoreChange::Drain => StoreState::Draining,
@@ -169,7 +169,7 @@ fn changed_store(
         }
         _ => {}
     }
-    Ok(Some(wire::Store { state: to as i32, ..known.clone() }))
+    Ok(Some(wire::Store { state: to as i32, ..known_store.clone() }))
 }
 
 /// Checks that enough other stores can take the replicas of store `id`, before it is drained.

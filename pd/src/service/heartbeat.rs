@@ -102,11 +102,11 @@ impl Service {
         let state = self.state.lock();
         match state.cluster.store(StoreId(reported_store.id)) {
             None => Some(format!("store {} is not registered in this cluster", reported_store.id)),
-            Some(known) if known.uuid != reported_store.uuid => Some(format!(
+            Some(known_store) if known_store.uuid != reported_store.uuid => Some(format!(
                 "store {} has another data directory: its UUID does not match the registered one",
                 reported_store.id
             )),
-            Some(known) if known.state() == proto::wire::StoreState::Removed => {
+            Some(known_store) if known_store.state() == proto::wire::StoreState::Removed => {
                 Some(format!("store {} was removed from the cluster", reported_store.id))
             }
             Some(_) => reported_store.reported_build().check(state.version).err(),
@@ -120,16 +120,17 @@ impl Service {
             return false;
         };
         let state = self.state.lock();
-        let known = state.cluster.store(StoreId(reported_store.id)).filter(|known| known.uuid == reported_store.uuid);
-        known.is_some_and(|known| known.state() == proto::wire::StoreState::Removed)
+        let known_store =
+            state.cluster.store(StoreId(reported_store.id)).filter(|store| store.uuid == reported_store.uuid);
+        known_store.is_some_and(|store| store.state() == proto::wire::StoreState::Removed)
     }
 
     /// Persists the store's record if the heartbeat shows new addresses, labels or a new boot id.
     async fn follow_record(&self, request: &HeartbeatRequest) -> Result<(), MetaError> {
         let Some(reported_store) = reported_store_of(request) else { return Ok(()) };
-        let moved = |known: &Store| {
+        let moved = |store: &Store| {
             // A store that was given up returns only if it starts again with its files, not by a delayed heartbeat.
-            let is_replaced = known.state() == proto::wire::StoreState::Down;
+            let is_replaced = store.state() == proto::wire::StoreState::Down;
             let new = Store {
                 address: reported_store.address.clone(),
                 sql_address: reported_store.sql_address.clone(),
@@ -138,18 +139,18 @@ impl Service {
                 boot_id: reported_store.boot_id,
                 build: reported_store.build.clone(),
                 synced_version: reported_store.synced_version,
-                state: if is_replaced { proto::wire::StoreState::Up as i32 } else { known.state },
-                ..known.clone()
+                state: if is_replaced { proto::wire::StoreState::Up as i32 } else { store.state },
+                ..store.clone()
             };
-            (reported_store.boot_id >= known.boot_id.saturating_add(u64::from(is_replaced)) && new != *known)
+            (reported_store.boot_id >= store.boot_id.saturating_add(u64::from(is_replaced)) && new != *store)
                 .then_some(new)
         };
-        let look = || self.state.lock().cluster.store(StoreId(reported_store.id)).and_then(moved);
-        if look().is_none() {
+        let check_store = || self.state.lock().cluster.store(StoreId(reported_store.id)).and_then(moved);
+        if check_store().is_none() {
             return Ok(());
         }
         let _writer = self.writer.lock().await;
-        let Some(new) = look() else { return Ok(()) };
+        let Some(new) = check_store() else { return Ok(()) };
         self.write(vec![record_write(&new)]).await?;
         tracing::info!(store = new.id, address = new.address, "a store's record changed");
         self.state.lock().cluster.put_store(new);
@@ -158,16 +159,16 @@ impl Service {
 
     /// Records a damaged store as down once its regions can do without it. That lasts until the store starts again.
     async fn permit_replacement(&self, now: ClockReading, store: StoreId) -> Result<(), MetaError> {
-        let look = || {
+        let check_store = || {
             let cluster = &self.state.lock().cluster;
-            let known = cluster.store(store).filter(|_| replacement::may_replace(cluster, now, store))?;
-            Some(Store { state: proto::wire::StoreState::Down as i32, ..known.clone() })
+            let known_store = cluster.store(store).filter(|_| replacement::may_replace(cluster, now, store))?;
+            Some(Store { state: proto::wire::StoreState::Down as i32, ..known_store.clone() })
         };
-        if look().is_none() {
+        if check_store().is_none() {
             return Ok(());
         }
         let _writer = self.writer.lock().await;
-        let Some(new) = look() else { return Ok(()) };
+        let Some(new) = check_store() else { return Ok(()) };
         self.write(vec![record_write(&new)]).await?;
         tracing::warn!(store = new.id, "a damaged store may be replaced");
         self.state.lock().cluster.put_store(new);

@@ -120,13 +120,16 @@ impl Service {
 
     pub(super) fn list_operators(&self, now: ClockReading, request: &OperatorsRequest) -> OperatorsResponse {
         let state = self.state.lock();
-        let wanted = |op: &crate::operator::Operator| {
+        let is_wanted = |op: &crate::operator::Operator| {
             (request.id == 0 || op.id.0 == request.id)
                 && (request.region_id == 0 || op.plan.region.0 == request.region_id)
         };
-        let running = state.operators.running().filter(|op| wanted(op)).map(|op| op.status(now));
-        let finished =
-            state.operators.finished().rev().filter(|f| (request.finished || request.id != 0) && wanted(&f.operator));
+        let running = state.operators.running().filter(|op| is_wanted(op)).map(|op| op.status(now));
+        let finished = state
+            .operators
+            .finished()
+            .rev()
+            .filter(|f| (request.finished || request.id != 0) && is_wanted(&f.operator));
         OperatorsResponse { operators: running.chain(finished.map(|f| f.status(now))).collect() }
     }
 

@@ -49,17 +49,17 @@ impl Service {
         now: ClockReading,
         request: &RegisterStoreRequest,
     ) -> Result<RegisterStoreResponse, Failure> {
-        let asked = request.store.clone().unwrap_or_default();
-        if asked.uuid.len() != UUID_LEN || asked.address.is_empty() {
+        let requested_store = request.store.clone().unwrap_or_default();
+        if requested_store.uuid.len() != UUID_LEN || requested_store.address.is_empty() {
             return Err(Failure::Refused(format!("a store registers with a UUID of {UUID_LEN} bytes and its address")));
         }
         let _writer = self.writer.lock().await;
         let version = self.state.lock().version;
-        asked.reported_build().check(version).map_err(Failure::Refused)?;
-        let known = self.state.lock().cluster.store_with_uuid(&asked.uuid).map(|s| s.id);
-        let id = match known {
+        requested_store.reported_build().check(version).map_err(Failure::Refused)?;
+        let known_id = self.state.lock().cluster.store_with_uuid(&requested_store.uuid).map(|s| s.id);
+        let id = match known_id {
             Some(id) => id,
-            None => self.add_store(now, asked, &request.predecessors).await?,
+            None => self.add_store(now, requested_store, &request.predecessors).await?,
         };
         let state = self.state.lock();
         let pd_region = state.cluster.region(PD_REGION).map(|v| (&v.region).into());
@@ -71,11 +71,16 @@ impl Service {
         })
     }
 
-    async fn add_store(&self, now: ClockReading, asked: wire::Store, predecessors: &[u64]) -> Result<u64, Failure> {
-        let evicted = self.evicted_by(now, &asked.address, predecessors)?;
+    async fn add_store(
+        &self,
+        now: ClockReading,
+        requested_store: wire::Store,
+        predecessors: &[u64],
+    ) -> Result<u64, Failure> {
+        let evicted = self.evicted_by(now, &requested_store.address, predecessors)?;
         let taken = self.state.lock().ids.take(Sequence::Cluster, 1);
         let (id, next) = taken.ok_or(Failure::Refused("the ids are used up".into()))?;
-        let record = wire::Store { id, state: wire::StoreState::Up as i32, ..asked };
+        let record = wire::Store { id, state: wire::StoreState::Up as i32, ..requested_store };
         tracing::info!(store = id, address = record.address, "a new store joins");
         let records: Vec<_> = evicted.into_iter().chain([record]).collect();
         let mut writes: Vec<_> = records.iter().map(record_write).collect();

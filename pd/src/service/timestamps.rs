@@ -55,8 +55,9 @@ impl Service {
             };
             match shortage {
                 TsoUnavailable::ClocksUnknown => {
-                    let what = "the queue of timestamps (a majority of the stores has not reported its clock yet)";
-                    return Err(Failure::Busy(what.into()));
+                    let description =
+                        "the queue of timestamps (a majority of the stores has not reported its clock yet)";
+                    return Err(Failure::Busy(description.into()));
                 }
                 TsoUnavailable::Extend(bound_ms) => self.extend(bound_ms).await?,
             }
@@ -66,11 +67,11 @@ impl Service {
     /// Raises the persisted timestamp bound ahead of time if timestamps are being requested. Call it several times per
     /// [`crate::tso::REFRESH_BELOW_MS`].
     pub async fn tick(&self, now: ClockReading) -> Result<(), MetaError> {
-        let wanted = {
+        let new_limit = {
             let TimestampOracle { tso, clocks } = &mut *self.oracle.lock();
             tso.refresh(now.wall_ms, clocks.witness(now))
         };
-        match wanted {
+        match new_limit {
             Some(bound_ms) => self.extend(bound_ms).await,
             None => Ok(()),
         }

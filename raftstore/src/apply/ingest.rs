@@ -22,13 +22,13 @@ impl ApplyBatch<'_> {
         if self.files.is_empty() {
             return Ok(());
         }
-        let own = self.ops.split_off(first_op);
+        let new_ops = self.ops.split_off(first_op);
         if let Some(position) = previous {
             self.note_applied(region, position);
         }
         self.write_so_far()?;
         self.engine.sync()?;
-        self.ops = own;
+        self.ops = new_ops;
         for (cf, ingest) in self.files.drain(..) {
             self.engine.ingest_file(cf, ingest.file.clone())?;
             self.engine.observer().ingested(&ingest.range());

@@ -98,7 +98,8 @@ impl ApplyBatch<'_> {
         source: &Region,
         prepared: Position,
     ) -> Result<(), EngineError> {
-        let wrong = |what: &str| corrupt(region, position, format!("it takes over {}, {what}", source.id));
+        let wrong =
+            |description: &str| corrupt(region, position, format!("it takes over {}, {description}", source.id));
         let here = self.stored(keys::region_key(source.id))?.ok_or_else(|| wrong("which is not here"))?;
         let here = keys::decode_region(&here).map_err(|e| wrong(&e.to_string()))?;
         if here != *source {

@@ -159,9 +159,9 @@ struct ApplyBatch<'a> {
 }
 
 /// Builds the corruption error for an entry.
-fn corrupt(region: &Region, position: Position, why: impl std::fmt::Display) -> EngineError {
+fn corrupt(region: &Region, position: Position, reason: impl std::fmt::Display) -> EngineError {
     let (index, term) = (position.index.0, position.term.0);
-    EngineError::Corrupt(format!("entry {index} of region {} (term {term}): {why}", region.id.0))
+    EngineError::Corrupt(format!("entry {index} of region {} (term {term}): {reason}", region.id.0))
 }
 
 impl<'a> ApplyBatch<'a> {
@@ -232,14 +232,14 @@ impl<'a> ApplyBatch<'a> {
 
     /// Returns the region's latest metadata. That is `known`, which came with the apply task, unless the applier has
     /// changed the region since.
-    fn current(&mut self, known: Arc<Region>) -> Arc<Region> {
-        match self.ahead.get(&known.id) {
-            Some(ahead) if ahead.epoch > known.epoch => ahead.clone(),
+    fn current(&mut self, region: Arc<Region>) -> Arc<Region> {
+        match self.ahead.get(&region.id) {
+            Some(ahead) if ahead.epoch > region.epoch => ahead.clone(),
             Some(_) => {
-                self.ahead.remove(&known.id);
-                known
+                self.ahead.remove(&region.id);
+                region
             }
-            None => known,
+            None => region,
         }
     }
 
@@ -266,8 +266,8 @@ impl<'a> ApplyBatch<'a> {
         let position = outcome.position;
         let command = wire::Command::decode(entry.data.clone()).map_err(|e| corrupt(region, position, e))?;
         if command.format != COMMAND_FORMAT {
-            let why = format!("format {}, this version knows {COMMAND_FORMAT}", command.format);
-            return Err(corrupt(region, position, why));
+            let reason = format!("format {}, this version knows {COMMAND_FORMAT}", command.format);
+            return Err(corrupt(region, position, reason));
         }
         for proposal in command.proposals {
             let checked = self.check(region, position, proposal.epoch, proposal.term);
@@ -277,7 +277,7 @@ impl<'a> ApplyBatch<'a> {
                 Ok(()) => {
                     for op in proposal.ops {
                         self.op(op).map_err(|e| match e {
-                            EngineError::Corrupt(why) => corrupt(region, position, why),
+                            EngineError::Corrupt(reason) => corrupt(region, position, reason),
                             other => other,
                         })?;
                     }
@@ -309,16 +309,16 @@ impl<'a> ApplyBatch<'a> {
     }
 
     fn op(&mut self, op: wire::Op) -> Result<(), EngineError> {
-        let known =
+        let column_family =
             |cf: i32| Cf::try_from(cf).map_err(|_| EngineError::Corrupt(format!("column family {cf} is not known")));
         match op.kind {
-            Some(Kind::Put(put)) => self.ops.push(WriteOp::Put(known(put.cf)?, put.key, put.value)),
-            Some(Kind::Delete(delete)) => self.ops.push(WriteOp::Delete(known(delete.cf)?, delete.key)),
+            Some(Kind::Put(put)) => self.ops.push(WriteOp::Put(column_family(put.cf)?, put.key, put.value)),
+            Some(Kind::Delete(delete)) => self.ops.push(WriteOp::Delete(column_family(delete.cf)?, delete.key)),
             Some(Kind::DeleteRange(range)) => {
-                self.ops.push(WriteOp::DeleteRange(known(range.cf)?, range.start_key, range.end_key));
+                self.ops.push(WriteOp::DeleteRange(column_family(range.cf)?, range.start_key, range.end_key));
             }
             Some(Kind::Move(m)) => {
-                let (from, to) = ((known(m.from_cf)?, m.from_key), (known(m.to_cf)?, m.to_key));
+                let (from, to) = ((column_family(m.from_cf)?, m.from_key), (column_family(m.to_cf)?, m.to_key));
                 let value = self.value(&from)?;
                 let value = value.ok_or_else(|| EngineError::Corrupt("a move of a value that is not there".into()))?;
                 let offset = usize::try_from(m.offset).unwrap_or(usize::MAX);
@@ -331,7 +331,7 @@ impl<'a> ApplyBatch<'a> {
                 self.ops.push(WriteOp::Delete(from.0, from.1));
                 self.ops.push(WriteOp::Put(to.0, to.1, moved.freeze()));
             }
-            Some(Kind::Ingest(ingest)) => self.files.push((known(ingest.cf)?, ingest)),
+            Some(Kind::Ingest(ingest)) => self.files.push((column_family(ingest.cf)?, ingest)),
             Some(Kind::Mark(mark)) => self.marks.push(mark.id),
             None => return Err(EngineError::Corrupt("an operation that this version does not know".into())),
         }
@@ -492,49 +492,52 @@ mod tests {
 
     #[test]
     fn data_and_apply_state_come_together() {
-        let bed = Fixture::new();
+        let fixture = Fixture::new();
         let epoch = region().epoch;
         let no_op = Entry { index: 6, term: 6, ..Entry::default() };
         let entries = vec![no_op, entry(7, 6, vec![(epoch, put("c", "1")), (epoch, put("d", "2"))])];
-        let outcomes = bed.outcomes(entries);
+        let outcomes = fixture.outcomes(entries);
         assert_eq!(outcomes[1].position, Position { index: LogIndex(7), term: Term(6) });
         assert_eq!(outcomes.iter().map(|o| o.proposals.len()).collect::<Vec<_>>(), [0, 2]);
-        assert_eq!((bed.get(Cf::Data, "c"), bed.get(Cf::Data, "d")), (Some("1".into()), Some("2".into())));
-        assert_eq!(bed.applied(), Some(7));
+        assert_eq!((fixture.get(Cf::Data, "c"), fixture.get(Cf::Data, "d")), (Some("1".into()), Some("2".into())));
+        assert_eq!(fixture.applied(), Some(7));
     }
 
     #[test]
     fn refused_proposals_have_no_effect_and_others_of_the_entry_do() {
-        let bed = Fixture::new();
+        let fixture = Fixture::new();
         let (now, old) = (region().epoch, Epoch { conf_ver: 1, version: 2 });
         let meta = batch(|b| b.put(Cf::Meta, "c".into(), "x".into()));
         let wide = batch(|b| b.delete_range(Cf::Data, "c".into(), Bytes::new()));
         let proposals =
             vec![(old, put("c", "1")), (now, put("z", "1")), (now, meta), (now, wide), (now, put("d", "2"))];
-        let outcomes = bed.outcomes(vec![entry(6, 6, proposals)]);
+        let outcomes = fixture.outcomes(vec![entry(6, 6, proposals)]);
         let ok: Vec<_> = outcomes[0].proposals.iter().map(Result::is_ok).collect();
         assert_eq!(ok, [false, false, false, false, true]);
-        assert_eq!((bed.get(Cf::Data, "c"), bed.get(Cf::Meta, "c")), (None, None));
-        assert_eq!(bed.get(Cf::Data, "d"), Some("2".into()));
+        assert_eq!((fixture.get(Cf::Data, "c"), fixture.get(Cf::Meta, "c")), (None, None));
+        assert_eq!(fixture.get(Cf::Data, "d"), Some("2".into()));
         let mut stale = entry(7, 6, vec![(now, put("e", "1"))]);
         stale.term = 7;
-        assert!(bed.outcomes(vec![stale])[0].proposals[0].is_err(), "proposed in another term");
+        assert!(fixture.outcomes(vec![stale])[0].proposals[0].is_err(), "proposed in another term");
     }
 
     #[test]
     fn a_move_sees_what_came_before_it_in_the_same_round() {
-        let bed = Fixture::new();
+        let fixture = Fixture::new();
         let epoch = region().epoch;
         let lock = batch(|b| b.put(Cf::Lock, "c".into(), "headvalue".into()));
         let commit =
             |to: &'static str| batch(|b| b.move_value((Cf::Lock, "c".into()), 4, (Cf::Data, to.into()), ">".into()));
-        bed.apply(vec![entry(6, 6, vec![(epoch, lock.clone())])]).unwrap();
-        bed.apply(vec![entry(7, 6, vec![(epoch, commit("d"))])]).unwrap();
-        assert_eq!((bed.get(Cf::Data, "d"), bed.get(Cf::Lock, "c")), (Some(">value".into()), None));
+        fixture.apply(vec![entry(6, 6, vec![(epoch, lock.clone())])]).unwrap();
+        fixture.apply(vec![entry(7, 6, vec![(epoch, commit("d"))])]).unwrap();
+        assert_eq!((fixture.get(Cf::Data, "d"), fixture.get(Cf::Lock, "c")), (Some(">value".into()), None));
         // Lock a key, commit, lock it again and commit again, all in one batch of applied entries.
         let twice = vec![(epoch, lock.clone()), (epoch, commit("e")), (epoch, lock), (epoch, commit("f"))];
-        bed.apply(vec![entry(8, 6, twice)]).unwrap();
-        assert_eq!((bed.get(Cf::Data, "e"), bed.get(Cf::Data, "f")), (Some(">value".into()), Some(">value".into())));
+        fixture.apply(vec![entry(8, 6, twice)]).unwrap();
+        assert_eq!(
+            (fixture.get(Cf::Data, "e"), fixture.get(Cf::Data, "f")),
+            (Some(">value".into()), Some(">value".into()))
+        );
     }
 
     #[test]
@@ -566,10 +569,13 @@ mod tests {
             garbage,
         ];
         for entry in hopeless {
-            let bed = Fixture::new();
-            let error = bed.apply(vec![entry]).unwrap_err();
-            assert!(matches!(&error, EngineError::Corrupt(why) if why.contains("entry 6 of region 1")), "{error}");
-            assert_eq!(bed.applied(), None);
+            let fixture = Fixture::new();
+            let error = fixture.apply(vec![entry]).unwrap_err();
+            assert!(
+                matches!(&error, EngineError::Corrupt(reason) if reason.contains("entry 6 of region 1")),
+                "{error}"
+            );
+            assert_eq!(fixture.applied(), None);
         }
     }
 }

@@ -188,37 +188,37 @@ mod tests {
 
     #[test]
     fn both_halves_of_a_split_are_there_at_once_and_the_next_entry_knows() {
-        let (bed, before) = (Fixture::new(), region().epoch);
+        let (fixture, before) = (Fixture::new(), region().epoch);
         let after = Epoch { version: before.version + 1, ..before };
-        let outcomes = bed.apply(vec![split(6, before, "g", 7), put(7, before, "c"), put(8, after, "c")]);
+        let outcomes = fixture.apply(vec![split(6, before, "g", 7), put(7, before, "c"), put(8, after, "c")]);
         assert!(matches!(&outcomes[0].change, Some(Ok(RegionChange::Split { born, .. })) if *born == [RegionId(7)]));
         assert_eq!((outcomes[1].proposals[0].is_ok(), outcomes[2].proposals[0].is_ok()), (false, true));
-        assert_eq!(bed.stored(2).unwrap().range, KeyRange::new("b", "g"));
-        assert_eq!(bed.stored(7).unwrap().range, KeyRange::new("g", "m"));
-        let apply = bed.engine.snapshot().get(Cf::Meta, &keys::apply_key(RegionId(7))).unwrap().unwrap();
+        assert_eq!(fixture.stored(2).unwrap().range, KeyRange::new("b", "g"));
+        assert_eq!(fixture.stored(7).unwrap().range, KeyRange::new("g", "m"));
+        let apply = fixture.engine.snapshot().get(Cf::Meta, &keys::apply_key(RegionId(7))).unwrap().unwrap();
         assert_eq!(keys::decode_apply(&apply).unwrap().applied, INITIAL);
         // The store's Raft state machine may not know of the split yet, so its next task still carries the old
         // metadata.
-        let outcomes = bed.apply(vec![put(9, after, "h"), split(10, before, "d", 8)]);
+        let outcomes = fixture.apply(vec![put(9, after, "h"), split(10, before, "d", 8)]);
         assert!(outcomes[0].proposals[0].is_err(), "outside by now");
         assert!(matches!(outcomes[1].change, Some(Err(_))), "of an epoch that is over");
     }
 
     #[test]
     fn what_was_destroyed_here_is_not_born_again() {
-        let bed = Fixture::new();
+        let fixture = Fixture::new();
         let tombstone = Tombstone { peer: PeerId(70), epoch: Epoch { conf_ver: 5, version: 4 }, merged: None };
-        bed.put(Cf::Meta, &keys::tombstone_key(RegionId(7)), &keys::encode_tombstone(tombstone));
-        bed.put(Cf::Data, b"c", b"1");
-        bed.put(Cf::Data, b"h", b"1");
-        let outcomes = bed.apply(vec![split(6, region().epoch, "g", 7)]);
+        fixture.put(Cf::Meta, &keys::tombstone_key(RegionId(7)), &keys::encode_tombstone(tombstone));
+        fixture.put(Cf::Data, b"c", b"1");
+        fixture.put(Cf::Data, b"h", b"1");
+        let outcomes = fixture.apply(vec![split(6, region().epoch, "g", 7)]);
         assert!(matches!(&outcomes[0].change, Some(Ok(RegionChange::Split { born, .. })) if born.is_empty()));
-        assert_eq!((bed.stored(7), bed.has(Cf::Data, b"h"), bed.has(Cf::Data, b"c")), (None, false, true));
+        assert_eq!((fixture.stored(7), fixture.has(Cf::Data, b"h"), fixture.has(Cf::Data, b"c")), (None, false, true));
     }
 
     #[test]
     fn a_membership_comes_with_its_epoch_and_a_replica_goes_with_its_data() {
-        let bed = Fixture::new();
+        let fixture = Fixture::new();
         let peers: Vec<Peer> = region().peers.into_iter().filter(|p| p.id == PeerId(2)).collect();
         let context = wire::Membership {
             epoch: Some(region().epoch.into()),
@@ -227,16 +227,16 @@ mod tests {
         };
         let mut entry = Entry { index: 6, term: 6, context: context.encode_to_vec().into(), ..Entry::default() };
         entry.set_entry_type(EntryType::EntryConfChangeV2);
-        let outcomes = bed.apply(vec![entry.clone()]);
+        let outcomes = fixture.apply(vec![entry.clone()]);
         assert!(matches!(&outcomes[0].change, Some(Ok(RegionChange::Peers { .. }))));
-        assert_eq!(bed.stored(2).unwrap().epoch, Epoch { conf_ver: 2, version: 3 });
+        assert_eq!(fixture.stored(2).unwrap().epoch, Epoch { conf_ver: 2, version: 3 });
         entry.index = 7;
-        assert!(matches!(bed.apply(vec![entry])[0].change, Some(Err(_))), "its epoch is over");
-        bed.put(Cf::Lock, b"c", b"1");
+        assert!(matches!(fixture.apply(vec![entry])[0].change, Some(Err(_))), "its epoch is over");
+        fixture.put(Cf::Lock, b"c", b"1");
         let tombstone = Tombstone { peer: PeerId(1), epoch: Epoch { conf_ver: 2, version: 3 }, merged: None };
         let task = ApplyTask { region: Arc::new(region()), work: ApplyWork::Destroy(tombstone) };
-        assert_eq!(bed.applier.run(vec![task]).unwrap(), [ApplyResult::Destroyed(RegionId(2))]);
-        assert_eq!((bed.stored(2), bed.has(Cf::Lock, b"c")), (None, false));
-        assert!(bed.has(Cf::Meta, &keys::tombstone_key(RegionId(2))));
+        assert_eq!(fixture.applier.run(vec![task]).unwrap(), [ApplyResult::Destroyed(RegionId(2))]);
+        assert_eq!((fixture.stored(2), fixture.has(Cf::Lock, b"c")), (None, false));
+        assert!(fixture.has(Cf::Meta, &keys::tombstone_key(RegionId(2))));
     }
 }

@@ -39,8 +39,8 @@ impl Queue {
 impl Hasher {
     pub(super) fn start(handle: StoreHandle) -> std::io::Result<Hasher> {
         let (sender, marks) = mpsc::sync_channel::<HashTask>(WAITING_AT_MOST);
-        let kept = handle.clone();
-        let run = move || marks.iter().for_each(|marked| kept.keep_verified(marked.hash()));
+        let thread_handle = handle.clone();
+        let run = move || marks.iter().for_each(|marked| thread_handle.keep_verified(marked.hash()));
         let thread = std::thread::Builder::new().name("store-verify".into()).spawn(run)?;
         Ok(Hasher { thread: Some(thread), queue: Some(Queue { sender, handle }) })
     }

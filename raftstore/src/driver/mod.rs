@@ -126,11 +126,11 @@ impl RunningStore {
             workers: Workers::default(),
         };
         let shared = Arc::new(Mutex::new(Some(store_loop)));
-        let (own, is_stopping) = (shared.clone(), stopping.clone());
+        let (thread_shared, is_stopping) = (shared.clone(), stopping.clone());
         let thread = std::thread::Builder::new().name("store-loop".into()).spawn(move || {
             set_slice(SHORT_SLICE_NS);
-            let mut held = None;
-            if let Err(reason) = caught(|| run(&own, &mut held, &is_stopping)) {
+            let mut held_loop = None;
+            if let Err(reason) = caught(|| run(&thread_shared, &mut held_loop, &is_stopping)) {
                 error!(store, reason, "the store stops");
                 failed(reason);
             }
@@ -183,13 +183,17 @@ fn caught<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
 
 /// Runs the store's event loop on its dedicated thread. Before the thread sleeps, it puts the `StoreLoop` into
 /// `shared`, so that worker threads can process events meanwhile. At all other times `shared` is empty.
-fn run(shared: &Mutex<Option<StoreLoop>>, held: &mut Option<StoreLoop>, stopping: &AtomicBool) -> Result<(), String> {
+fn run(
+    shared: &Mutex<Option<StoreLoop>>,
+    held_loop: &mut Option<StoreLoop>,
+    stopping: &AtomicBool,
+) -> Result<(), String> {
     // Run the first iteration at once, so that committed entries are applied and a sole voter becomes leader without
     // waiting for a tick.
     let mut is_first = true;
     loop {
-        *held = shared.lock().take();
-        let Some(store_loop) = held else { return Ok(()) };
+        *held_loop = shared.lock().take();
+        let Some(store_loop) = held_loop else { return Ok(()) };
         store_loop.workers.failure.take().map_or(Ok(()), Err)?;
         let pause = loop {
             if stopping.load(Ordering::Acquire) {
@@ -208,7 +212,7 @@ fn run(shared: &Mutex<Option<StoreLoop>>, held: &mut Option<StoreLoop>, stopping
                 break next_turn.since(now);
             }
         };
-        *shared.lock() = held.take();
+        *shared.lock() = held_loop.take();
         // An event that arrived since the inbox was checked has already called `unpark`, so this returns at once.
         std::thread::park_timeout(pause);
     }

@@ -120,10 +120,10 @@ fn key_groups_are_found_in_memory_and_in_files(engine: &dyn Engine) {
     let snapshot = engine.snapshot();
     let group = |lower: &str, upper: &str| {
         let (mut cursor, mut found) = (snapshot.group_cursor(lower.as_bytes(), upper.as_bytes()), String::new());
-        let mut stands = cursor.seek(lower.as_bytes()).unwrap();
-        while stands {
+        let mut is_valid = cursor.seek(lower.as_bytes()).unwrap();
+        while is_valid {
             found.push(char::from(*cursor.key().last().unwrap()));
-            stands = cursor.next().unwrap();
+            is_valid = cursor.next().unwrap();
         }
         found
     };

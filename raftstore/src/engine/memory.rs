@@ -61,13 +61,13 @@ enum UnsyncedChange {
 
 impl Durability {
     /// Applies the unsynced changes that survive a crash: the first `kept` batches, and all ingested files.
-    fn replay(synced: &mut [BTreeMap<Bytes, Bytes>; CF_COUNT], unsynced: &VecDeque<UnsyncedChange>, kept: usize) {
+    fn replay(synced: &mut [BTreeMap<Bytes, Bytes>; CF_COUNT], unsynced: &VecDeque<UnsyncedChange>, surviving: usize) {
         let mut batches = 0;
         for change in unsynced {
             match change {
                 UnsyncedChange::Written(batch) => {
                     batches += 1;
-                    if batches <= kept {
+                    if batches <= surviving {
                         apply_plain(synced, batch);
                     }
                 }
@@ -124,11 +124,11 @@ impl MemoryEngine {
 
     /// Returns the engine as a restart would find it if only the first `kept` unsynced batches reached the disk. An
     /// engine that is not [`MemoryEngine::crashable`] keeps everything.
-    pub fn after_crash(&self, kept: usize) -> Self {
+    pub fn after_crash(&self, surviving: usize) -> Self {
         let state = self.shared.state.read();
         let Some(durability) = &state.durability else { return self.clone() };
         let mut synced = durability.synced.clone();
-        Durability::replay(&mut synced, &durability.unsynced, kept);
+        Durability::replay(&mut synced, &durability.unsynced, surviving);
         let maps = synced
             .clone()
             .map(|map| map.into_iter().map(|(key, value)| (key, vec![(1, Some(value))])).collect::<VersionedMap>());

@@ -167,8 +167,11 @@ pub trait Cursor: Send {
 
 /// Creates `directory` if it is missing, and checks that files can be created in it.
 pub(crate) fn writable_directory(directory: &std::path::Path) -> Result<(), EngineError> {
-    let refused = |what: &str, e: std::io::Error| {
-        EngineError::Directory(format!("{what} {}: {e}; check the path and its permissions", directory.display()))
+    let refused = |description: &str, e: std::io::Error| {
+        EngineError::Directory(format!(
+            "{description} {}: {e}; check the path and its permissions",
+            directory.display()
+        ))
     };
     std::fs::create_dir_all(directory).map_err(|e| refused("can't create the directory", e))?;
     let probe = directory.join(".writable");

@@ -86,8 +86,8 @@ pub fn check_parts(files: &dyn Files, folder: &str, parts: &[Part]) -> Result<()
     for (at, part) in parts.iter().enumerate() {
         let found = measure(files, folder, &part_name(at))?;
         if found != (part.bytes, part.checksum) {
-            let why = format!("part {at} of {folder} has {} bytes and checksum {:08x}", found.0, found.1);
-            return Err(EngineError::Corrupt(format!("{why}, not {} and {:08x}", part.bytes, part.checksum)));
+            let reason = format!("part {at} of {folder} has {} bytes and checksum {:08x}", found.0, found.1);
+            return Err(EngineError::Corrupt(format!("{reason}, not {} and {:08x}", part.bytes, part.checksum)));
         }
     }
     Ok(())

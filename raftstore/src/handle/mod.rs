@@ -87,8 +87,8 @@ impl StoreHandle {
     /// Takes a current snapshot under the leader lease. `None` without a lease; [`StoreHandle::snapshot`] then asks a
     /// quorum.
     pub fn try_snapshot(&self, target: &Target) -> Option<Result<RegionSnapshot, RegionError>> {
-        let look = |replica: &ReplicaShared| self.snapshot_under_lease(replica, target);
-        self.shared.replicas.with(target.region, look).unwrap_or_else(|| Some(Err(self.not_here(target.region))))
+        let inspect = |replica: &ReplicaShared| self.snapshot_under_lease(replica, target);
+        self.shared.replicas.with(target.region, inspect).unwrap_or_else(|| Some(Err(self.not_here(target.region))))
     }
 
     fn snapshot_under_lease(
@@ -131,11 +131,11 @@ impl StoreHandle {
     /// Returns the region's metadata if this store holds its leader lease, like [`StoreHandle::holds_lease`]. The local
     /// engine then contains all acknowledged writes of the region.
     pub fn leased(&self, target: &Target) -> Option<Arc<Region>> {
-        let look = |replica: &ReplicaShared| {
+        let inspect = |replica: &ReplicaShared| {
             let view = replica.view();
             (check(&self.shared.config, &view, target).is_ok() && self.lease_holds(&view)).then(|| view.region.clone())
         };
-        self.shared.replicas.with(target.region, look)?
+        self.shared.replicas.with(target.region, inspect)?
     }
 
     /// Takes a linearizable snapshot: at once under the lease, or else after a quorum has confirmed the leader
@@ -198,11 +198,11 @@ impl StoreHandle {
     /// [`StoreHandle::past_snapshot`], for a read of a cache, which must call it before and after it reads.
     pub fn past_region(&self, target: &Target, at: Timestamp) -> Option<Arc<Region>> {
         let config = &self.shared.config;
-        let look = |replica: &ReplicaShared| {
+        let inspect = |replica: &ReplicaShared| {
             let view = replica.view();
             (is_readable(config, &view, target) && has_resolved(config, replica, at)).then(|| view.region.clone())
         };
-        self.shared.replicas.with(target.region, look)?
+        self.shared.replicas.with(target.region, inspect)?
     }
 
     /// Returns the regions that this store leads and that are not hibernating. PD's own region is left out.
@@ -227,8 +227,8 @@ impl StoreHandle {
     /// Replicates a batch of writes through Raft, and waits until it is applied on this store. After a
     /// `ProposeError::Region` error, the batch will never be applied on any replica.
     pub async fn propose(&self, target: &Target, batch: Batch) -> Result<(), ProposeError> {
-        let look = |replica: &ReplicaShared| check(&self.shared.config, &replica.view(), target);
-        self.shared.replicas.with(target.region, look).unwrap_or_else(|| Err(self.not_here(target.region)))?;
+        let inspect = |replica: &ReplicaShared| check(&self.shared.config, &replica.view(), target);
+        self.shared.replicas.with(target.region, inspect).unwrap_or_else(|| Err(self.not_here(target.region)))?;
         let bytes = batch.ops.iter().map(Message::encoded_len).sum();
         let (target, ops) = (*target, batch.ops);
         let (counts, begun) = (self.shared.metrics.proposals(target.region), self.shared.clock.now());
@@ -286,11 +286,11 @@ impl StoreHandle {
     }
 
     async fn change(&self, target: &Target, change: AdminChange) -> Result<Vec<Region>, AdminError> {
-        let look = |replica: &ReplicaShared| check(&self.shared.config, &replica.view(), target);
-        self.shared.replicas.with(target.region, look).unwrap_or_else(|| Err(self.not_here(target.region)))?;
+        let inspect = |replica: &ReplicaShared| check(&self.shared.config, &replica.view(), target);
+        self.shared.replicas.with(target.region, inspect).unwrap_or_else(|| Err(self.not_here(target.region)))?;
         let target = *target;
-        let asked = self.shared.ask(|ticket| Event::Admin(AdminRequest { ticket, target, change }));
-        match asked.map_err(|reason| not_taken(reason, target.region))?.await {
+        let reply = self.shared.ask(|ticket| Event::Admin(AdminRequest { ticket, target, change }));
+        match reply.map_err(|reason| not_taken(reason, target.region))?.await {
             Ok(RequestOutcome::Admin(result)) => result,
             Ok(_) | Err(_) => Err(AdminError::Unknown("the store stopped".into())),
         }

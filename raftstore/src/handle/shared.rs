@@ -116,9 +116,9 @@ impl ReplicaShared {
         let applies = self.applied.swap(applied.0, Ordering::AcqRel) != applied.0;
         let moved = self.committed.swap(committed.0, Ordering::AcqRel) != committed.0 || applies;
         let followed = {
-            let mut known = self.progress.lock();
-            let differs = *known != progress;
-            *known = progress;
+            let mut known_progress = self.progress.lock();
+            let differs = *known_progress != progress;
+            *known_progress = progress;
             differs
         };
         let before = self.view();
@@ -198,8 +198,8 @@ impl Replicas {
     }
 
     /// Calls `look` on the region's replica; `None` if the store has none.
-    pub(crate) fn with<T>(&self, region: RegionId, look: impl FnOnce(&ReplicaShared) -> T) -> Option<T> {
-        self.shards[shard(region)].load().get(&region).map(|replica| look(replica))
+    pub(crate) fn with<T>(&self, region: RegionId, inspect: impl FnOnce(&ReplicaShared) -> T) -> Option<T> {
+        self.shards[shard(region)].load().get(&region).map(|replica| inspect(replica))
     }
 
     /// Returns the region's replica as an `Arc`, which can be held across an `await`.
@@ -228,18 +228,18 @@ impl Replicas {
     pub(crate) fn publish(&self, seen: ReplicaObservation) {
         let region = seen.view.region.id;
         let awake = is_led_awake(&seen.view);
-        if let Some(known) = self.get(region) {
-            if is_led_awake(&known.view()) != awake {
-                let mut led = self.led_awake.lock();
+        if let Some(existing) = self.get(region) {
+            if is_led_awake(&existing.view()) != awake {
+                let mut led_regions = self.led_awake.lock();
                 if awake {
-                    led.insert(region)
+                    led_regions.insert(region)
                 } else {
-                    led.remove(&region)
+                    led_regions.remove(&region)
                 };
             }
             // Background tasks rescan all replicas whenever the change counter advances. PD's region changes
             // constantly, so it must not advance the counter.
-            if known.publish(seen) && region != PD_REGION {
+            if existing.publish(seen) && region != PD_REGION {
                 self.changed();
             }
             return;

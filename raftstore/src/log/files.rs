@@ -192,7 +192,7 @@ impl LogEngine for FileLog {
             return Ok(());
         }
         let missing =
-            |why: String| LogError::Corrupt(format!("{region}: entries {low}..{high} are not all there: {why}"));
+            |reason: String| LogError::Corrupt(format!("{region}: entries {low}..{high} are not all there: {reason}"));
         let bytes = usize::try_from(max_bytes).ok();
         match self.engine.fetch_entries_to::<Entries>(region.0, low.0, high.0, bytes, into) {
             Ok(0) => Err(missing("none found".into())),

@@ -83,13 +83,13 @@ impl MemoryLog {
 
     /// Returns the log as a restart would find it if only the first `kept` unsynced batches reached the disk. A log
     /// that is not [`MemoryLog::crashable`] keeps everything.
-    pub fn after_crash(&self, kept: usize) -> Self {
+    pub fn after_crash(&self, surviving: usize) -> Self {
         let state = self.state.lock();
         let Some(synced) = &state.synced else {
             return MemoryLog { state: Mutex::new(State { now: state.now.clone(), ..State::default() }) };
         };
         let mut logs = synced.clone();
-        for batch in state.unsynced.iter().take(kept) {
+        for batch in state.unsynced.iter().take(surviving) {
             // Replaying the batch cannot fail, because it was already written successfully after the same earlier
             // batches.
             write(&mut logs, batch.clone()).expect("an accepted batch is accepted again");

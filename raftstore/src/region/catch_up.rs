@@ -25,9 +25,9 @@ use crate::{
 /// Checks that a received snapshot is newer than the local replica, whose metadata is `here` and whose applied index is
 /// `applied`. Fails with the reason if it is not.
 pub(crate) fn is_newer(content: &SnapshotMeta, here: &proto::Region, applied: LogIndex) -> Result<(), String> {
-    let (told, known) = (content.region.epoch, here.epoch);
-    if told.conf_ver < known.conf_ver || told.version < known.version {
-        return Err(format!("its epoch is {told}, this replica's is {known}"));
+    let (reported_epoch, known_epoch) = (content.region.epoch, here.epoch);
+    if reported_epoch.conf_ver < known_epoch.conf_ver || reported_epoch.version < known_epoch.version {
+        return Err(format!("its epoch is {reported_epoch}, this replica's is {known_epoch}"));
     }
     if content.position.index <= applied {
         return Err(format!("it ends at {}, this replica has applied {applied}", content.position.index));
@@ -46,10 +46,10 @@ impl Replica {
     }
 
     /// Offers a newly built snapshot to raft-rs, which sends it after the peer's next heartbeat response.
-    pub(crate) fn snapshot_made(&mut self, id: SnapshotId, made: Result<SnapshotMeta, String>, out: &mut Outbox) {
-        let index = made.as_ref().ok().map(|content| content.position.index);
+    pub(crate) fn snapshot_made(&mut self, id: SnapshotId, result: Result<SnapshotMeta, String>, out: &mut Outbox) {
+        let index = result.as_ref().ok().map(|content| content.position.index);
         let may_send = self.snapshots.made(id, index, &mut out.snapshots);
-        match made {
+        match result {
             Ok(content) if may_send => self.node.mut_store().offer(Some(content.to_raft())),
             Ok(_) => {}
             Err(_) => self.node.mut_store().offer(None),
@@ -106,9 +106,9 @@ impl Replica {
 
     fn accept_snapshot(&mut self, envelope: &wire::RaftMessage) -> Result<SnapshotMeta, String> {
         let (message, content) = message::decode_snapshot(envelope).map_err(|refused| refused.to_string())?;
-        let own = content.region.peer(self.peer.id).filter(|own| own.store == self.peer.store);
+        let own_peer = content.region.peer(self.peer.id).filter(|peer| peer.store == self.peer.store);
         let sender = content.region.peer(PeerId(message.from)).or_else(|| self.region.peer(PeerId(message.from)));
-        if message.to != self.peer.id.0 || own.is_none() || sender.is_none() {
+        if message.to != self.peer.id.0 || own_peer.is_none() || sender.is_none() {
             return Err("it is not between peers of its region".into());
         }
         is_newer(&content, &self.region, self.applied.index)?;
@@ -136,10 +136,11 @@ impl Replica {
     /// installation, once the replica's pending log writes and apply tasks have finished.
     pub(super) fn waits_for_snapshot(&mut self, out: &mut Outbox) -> bool {
         let still = self.applied.index == self.writes.applying && self.writes.held <= self.writes.persisted;
-        let (raft, own) = (self.node.raft.hard_state(), &self.region);
+        let (raft, own_region) = (self.node.raft.hard_state(), &self.region);
         let task = |content: SnapshotMeta, folder, ending: &[EndingReplica]| {
             let away = |e: &EndingReplica| MergedSource { region: e.region.id, tombstone: e.tombstone };
-            let ranges = [&own.range, &content.region.range].into_iter().chain(ending.iter().map(|e| &e.region.range));
+            let ranges =
+                [&own_region.range, &content.region.range].into_iter().chain(ending.iter().map(|e| &e.region.range));
             InstallTask {
                 hard_state: snapshot::hard_state(&raft, content.position),
                 cleared: ranges.cloned().collect(),

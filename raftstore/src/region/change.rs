@@ -86,8 +86,8 @@ fn answer(replies: &mut Replies, ticket: RequestId, result: Result<Vec<Region>, 
     replies.push((ticket, RequestOutcome::Admin(result)));
 }
 
-pub(super) fn refused(why: impl Into<String>) -> AdminError {
-    AdminError::Refused(why.into())
+pub(super) fn refused(reason: impl Into<String>) -> AdminError {
+    AdminError::Refused(reason.into())
 }
 
 impl Changes {
@@ -409,8 +409,8 @@ impl Replica {
                 record.prepared = None;
                 self.becomes(region);
                 self.changes.merging.becomes(record);
-                let why = "the target had changed, or too few peers were there in time: all is as before";
-                self.changes.merge_ends(Err(refused(why)), out);
+                let reason = "the target had changed, or too few peers were there in time: all is as before";
+                self.changes.merge_ends(Err(refused(reason)), out);
             }
             MergeStep::Absorbed { .. } => {
                 record.absorbed = position;
@@ -510,8 +510,8 @@ impl Replica {
             // raft-rs aborts the transfer by itself, within an election timeout.
             Stage::HandedToRaft => {}
             Stage::Resigned => {
-                let why = "this store leads no more, and does not know yet who does";
-                self.end_leader_transfer(Err(AdminError::Unknown(why.into())), out);
+                let reason = "this store leads no more, and does not know yet who does";
+                self.end_leader_transfer(Err(AdminError::Unknown(reason.into())), out);
             }
         }
     }

@@ -99,11 +99,11 @@ impl Election {
 
     /// Returns the ticks until the replica campaigns: one election timeout plus an offset that differs between voters.
     /// This replaces raft-rs's own random timeout, which would cause split votes and make runs unrepeatable.
-    pub(super) fn timeout(&mut self, region: &Region, own: PeerId, standing: ElectionState) -> usize {
+    pub(super) fn timeout(&mut self, region: &Region, own_peer_id: PeerId, standing: ElectionState) -> usize {
         if self.drawn_for != Some((standing, region.epoch)) {
             self.drawn_for = Some((standing, region.epoch));
             self.random = mix(self.random.wrapping_add(standing.term.0));
-            let turn = turn(region, own, standing, self.ticks, self.random);
+            let turn = turn(region, own_peer_id, standing, self.ticks, self.random);
             // raft-rs requires the randomized election timeout to be less than twice the configured one.
             self.timeout = (self.ticks + 1 + turn).min(2 * self.ticks - 1) as usize;
         }
@@ -114,11 +114,11 @@ impl Election {
 /// Returns how many ticks this voter waits after the election timeout before it campaigns. Each voter gets a different
 /// delay, so that they do not split the vote. The delays are at least two ticks apart where possible, because stores do
 /// not tick in step.
-fn turn(region: &Region, own: PeerId, standing: ElectionState, ticks: u32, random: u64) -> u32 {
+fn turn(region: &Region, own_peer_id: PeerId, standing: ElectionState, ticks: u32, random: u64) -> u32 {
     let place = |peer: PeerId| mix(mix(region.id.0 ^ standing.term.0.rotate_left(32)) ^ peer.0);
     let may_stand = |peer: &&Peer| peer.role != PeerRole::Learner && Some(peer.id) != standing.leader;
     let voters = || region.peers.iter().filter(may_stand).map(|peer| peer.id);
-    let rank = voters().filter(|peer| (place(*peer), peer.0) < (place(own), own.0)).count() as u32;
+    let rank = voters().filter(|peer| (place(*peer), peer.0) < (place(own_peer_id), own_peer_id.0)).count() as u32;
     let voters = voters().count().max(1) as u32;
     let gap = (ticks * SPREAD_TENTHS / 10).div_ceil(voters);
     // Add jitter within the slot, so that a store with thousands of regions does not start all their campaigns in one

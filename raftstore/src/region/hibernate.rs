@@ -81,10 +81,10 @@ impl Replica {
         let log = &self.node.raft.raft_log;
         let (last, applied) = (log.last_index(), self.applied.index.0);
         let settled = log.committed == last && applied == last && self.writes.held <= self.writes.persisted;
-        let asked = self.proposals.any() || self.reads.len() > 0 || self.changes.any();
+        let has_requests = self.proposals.any() || self.reads.len() > 0 || self.changes.any();
         let changing = membership::is_joint(&self.region) || self.node.raft.lead_transferee.is_some();
         settled
-            && !asked
+            && !has_requests
             && !changing
             && self.snapshots.is_idle()
             && self.is_initialised()

@@ -90,13 +90,18 @@ impl Lease {
     }
 
     /// Returns when the leader lease ends, or `None` if this leader has no lease.
-    pub(super) fn until(&self, region: &Region, own: PeerId, term: Term, now: Instant) -> Option<Instant> {
+    pub(super) fn until(&self, region: &Region, own_peer_id: PeerId, term: Term, now: Instant) -> Option<Instant> {
         if self.timeout_now_sent || self.term != term {
             return None;
         }
         let incoming = |role| matches!(role, PeerRole::Voter | PeerRole::IncomingVoter);
         let outgoing = |role| matches!(role, PeerRole::Voter | PeerRole::DemotingVoter);
-        let start = self.quorum_start(region, own, now, incoming)?.min(self.quorum_start(region, own, now, outgoing)?);
+        let start = self.quorum_start(region, own_peer_id, now, incoming)?.min(self.quorum_start(
+            region,
+            own_peer_id,
+            now,
+            outgoing,
+        )?);
         Some(start + self.duration)
     }
 
@@ -105,7 +110,7 @@ impl Lease {
     fn quorum_start(
         &self,
         region: &Region,
-        own: PeerId,
+        own_peer_id: PeerId,
         now: Instant,
         counts: impl Fn(PeerRole) -> bool,
     ) -> Option<Instant> {
@@ -113,7 +118,7 @@ impl Lease {
             .peers
             .iter()
             .filter(|peer| counts(peer.role))
-            .map(|peer| if peer.id == own { Some(now) } else { self.acknowledged.get(&peer.id).copied() })
+            .map(|peer| if peer.id == own_peer_id { Some(now) } else { self.acknowledged.get(&peer.id).copied() })
             .collect();
         sent.sort_unstable_by(|a, b| b.cmp(a));
         sent.get(sent.len() / 2).copied().flatten()

@@ -54,14 +54,14 @@ pub(crate) fn steps(region: &Region, leader: PeerId, changes: &[PeerChange]) -> 
         if !named.insert(id) {
             return Err(format!("{id} is named twice"));
         }
-        let known = region.peer(id);
-        let is_voter = known.is_some_and(|p| p.role == PeerRole::Voter);
+        let known_peer = region.peer(id);
+        let is_voter = known_peer.is_some_and(|p| p.role == PeerRole::Voter);
         match change {
             PeerChange::AddLearner(peer) => {
                 check_addition(region, peer)?;
                 adds.push_back(Step(vec![change]));
             }
-            _ if known.is_none() => return Err(format!("{id} is no peer of {}", region.id)),
+            _ if known_peer.is_none() => return Err(format!("{id} is no peer of {}", region.id)),
             PeerChange::Demote(_) | PeerChange::Remove(_) if id == leader => {
                 return Err(format!("{id} leads {}: hand its leadership over first", region.id));
             }

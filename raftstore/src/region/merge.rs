@@ -133,8 +133,8 @@ pub(crate) enum CommitMergeWait {
 impl MergeProgress {
     /// Replaces the region's merge state with `record`, and resets the timeouts and flags of any earlier merge attempt.
     pub(super) fn becomes(&mut self, record: MergeState) {
-        let (held, merged_away) = (self.held.take(), self.merged_away);
-        *self = MergeProgress { record, held, merged_away, ..MergeProgress::default() };
+        let (held_merge, merged_away) = (self.held.take(), self.merged_away);
+        *self = MergeProgress { record, held: held_merge, merged_away, ..MergeProgress::default() };
     }
 
     /// Resets the merge's timers after a leader change, and forgets any rollback that was already proposed.
@@ -376,24 +376,24 @@ impl Replica {
 
     /// Handles, on the merge target's leader, a request to commit or abandon the merge. `source` is the source region's
     /// local replica, if it has applied PrepareMerge.
-    pub(crate) fn asked_to_merge(&mut self, ask: wire::MergeAsk, source: Option<(&Region, &PreparedMerge)>) {
+    pub(crate) fn asked_to_merge(&mut self, request: wire::MergeAsk, source: Option<(&Region, &PreparedMerge)>) {
         self.wake();
         if self.check_quiet().is_err() {
             return;
         }
         let kind = match source {
-            _ if ask.abandon => wire::region_change::Kind::AbandonMerge(wire::AbandonMerge {}),
-            Some((region, prepared)) if self.may_absorb(region, prepared, &ask) => {
+            _ if request.abandon => wire::region_change::Kind::AbandonMerge(wire::AbandonMerge {}),
+            Some((region, prepared)) if self.may_absorb(region, prepared, &request) => {
                 let Position { index, term } = prepared.at;
                 let commit = wire::CommitMerge { source: Some(region.into()), index: index.0, term: term.0 };
                 wire::region_change::Kind::CommitMerge(commit)
             }
             _ => return,
         };
-        let context = if ask.abandon { Vec::new() } else { COMMIT_CONTEXT.to_vec() };
+        let context = if request.abandon { Vec::new() } else { COMMIT_CONTEXT.to_vec() };
         if let Ok(position) = self.propose_change(kind, context) {
-            let (region, source) = (self.region.id.0, ask.source_id);
-            info!(region, source, index = position.index.0, abandon = ask.abandon, "a merge is to end");
+            let (region, source) = (self.region.id.0, request.source_id);
+            info!(region, source, index = position.index.0, abandon = request.abandon, "a merge is to end");
             self.changes.absorption_begins(position);
             self.node.skip_bcast_commit(false);
         }
@@ -402,9 +402,9 @@ impl Replica {
     /// Returns whether this leader may propose CommitMerge, to take over the neighbour `source`. The local replica of
     /// `source` must match the request `ask`. Also, all peers of this region must be nearly caught up in the current
     /// term, so that none will need a snapshot.
-    fn may_absorb(&self, source: &Region, prepared: &PreparedMerge, ask: &wire::MergeAsk) -> bool {
-        let told = ask.source_epoch.map(Epoch::from);
-        let fits = Some(source.epoch) == told
+    fn may_absorb(&self, source: &Region, prepared: &PreparedMerge, request: &wire::MergeAsk) -> bool {
+        let source_epoch = request.source_epoch.map(Epoch::from);
+        let fits = Some(source.epoch) == source_epoch
             && (prepared.into.id, prepared.into.epoch) == (self.region.id, self.region.epoch)
             && check(source, &self.region).is_ok();
         let raft = &self.node.raft;
@@ -443,8 +443,8 @@ impl Replica {
     /// Holds back the first CommitMerge among the committed entries, and all after it, until the source region's local
     /// replica has caught up. Returns the entries to apply now.
     pub(super) fn hold_back(&mut self, mut committed: Vec<Entry>, out: &mut Outbox) -> Vec<Entry> {
-        if let Some(held) = &mut self.changes.merging.held {
-            held.entries.extend(committed);
+        if let Some(held_merge) = &mut self.changes.merging.held {
+            held_merge.entries.extend(committed);
             return Vec::new();
         }
         let found = committed.iter().enumerate().find_map(|(i, entry)| Some((i, commit_of(entry)?)));
@@ -457,14 +457,15 @@ impl Replica {
 
     /// Returns what a committed but deferred CommitMerge entry waits for; `None` if there is no such entry.
     pub(crate) fn gate(&self) -> Option<CommitMergeWait> {
-        let held = self.changes.merging.held.as_ref()?;
-        let first = &held.entries[0];
+        let held_merge = self.changes.merging.held.as_ref()?;
+        let first = &held_merge.entries[0];
         if self.applied.index.0 + 1 < first.index {
             return Some(CommitMergeWait::Closed);
         }
-        let applies = held.change.epoch.map(Epoch::from) == Some(self.region.epoch) && held.change.term == first.term;
-        let source = held.commit.source.clone().and_then(|source| Region::try_from(source).ok());
-        let at = Position { index: LogIndex(held.commit.index), term: Term(held.commit.term) };
+        let applies =
+            held_merge.change.epoch.map(Epoch::from) == Some(self.region.epoch) && held_merge.change.term == first.term;
+        let source = held_merge.commit.source.clone().and_then(|source| Region::try_from(source).ok());
+        let at = Position { index: LogIndex(held_merge.commit.index), term: Term(held_merge.commit.term) };
         Some(match source {
             Some(source) if applies => CommitMergeWait::Source(source.id, at, source.epoch),
             _ => CommitMergeWait::Open,
@@ -562,17 +563,17 @@ mod tests {
     #[test]
     fn what_makes_no_sense_is_refused() {
         let (left, right) = (region(7, "c", "g", 4), region(8, "g", "m", 9));
-        let why = |a: &Region, b: &Region| check(a, b).unwrap_err();
-        assert!(why(&left, &left).contains("itself"));
-        assert!(why(&left, &region(8, "h", "m", 9)).contains("neighbours"));
-        assert!(why(&region(8, "g", "", 9), &region(7, "", "c", 4)).contains("neighbours"));
-        assert!(why(&Region { id: PD_REGION, ..left.clone() }, &right).contains("PD's own"));
+        let reason = |a: &Region, b: &Region| check(a, b).unwrap_err();
+        assert!(reason(&left, &left).contains("itself"));
+        assert!(reason(&left, &region(8, "h", "m", 9)).contains("neighbours"));
+        assert!(reason(&region(8, "g", "", 9), &region(7, "", "c", 4)).contains("neighbours"));
+        assert!(reason(&Region { id: PD_REGION, ..left.clone() }, &right).contains("PD's own"));
         let mut elsewhere = right.clone();
         elsewhere.peers[2].store = StoreId(4);
-        assert!(why(&left, &elsewhere).contains("same stores"));
+        assert!(reason(&left, &elsewhere).contains("same stores"));
         let mut learning = right;
         learning.peers[2].role = PeerRole::Learner;
-        assert!(why(&left, &learning).contains("no voter"));
+        assert!(reason(&left, &learning).contains("no voter"));
     }
 
     #[test]

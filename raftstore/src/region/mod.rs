@@ -436,8 +436,8 @@ impl Replica {
     /// Starts an election at once in a region that was just split off a region led by this store. The new region has
     /// never had a leader, so pre-vote is skipped, as it is in a leader transfer.
     pub(crate) fn stand_at_birth(&mut self, now: Instant, out: &mut Outbox) {
-        let own = self.peer.id.0;
-        let mut message = raft::eraftpb::Message { to: own, from: own, ..Default::default() };
+        let own_id = self.peer.id.0;
+        let mut message = raft::eraftpb::Message { to: own_id, from: own_id, ..Default::default() };
         message.set_msg_type(MessageType::MsgTimeoutNow);
         // Ignore the error: campaigning fails only while a membership change is not yet applied.
         let _ = self.node.step(message);
@@ -607,8 +607,8 @@ impl Replica {
         // raft-rs must be able to read the entries before `advance_append_async`, although they are not written yet.
         storage.append(&entries);
         if let Some(hard_state) = ready.hs() {
-            let known = storage.hard_state();
-            if (hard_state.term, hard_state.vote) != (known.term, known.vote) {
+            let known_state = storage.hard_state();
+            if (hard_state.term, hard_state.vote) != (known_state.term, known_state.vote) {
                 self.writes.voted = number;
             }
             storage.set_hard_state(hard_state.clone());

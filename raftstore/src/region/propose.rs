@@ -157,8 +157,8 @@ impl Proposals {
         self.in_doubt.iter_mut().for_each(|(ticks, _)| *ticks = ticks.saturating_sub(1));
         for (_, entry) in self.in_doubt.extract_if(.., |(ticks, _)| *ticks == 0).collect::<Vec<_>>() {
             let Position { index, term } = entry.position;
-            let why = format!("leadership was lost in term {} before entry {} committed", term.0, index.0);
-            self.settle(entry, |_| Err(ProposeError::Unknown(why.clone())), replies);
+            let reason = format!("leadership was lost in term {} before entry {} committed", term.0, index.0);
+            self.settle(entry, |_| Err(ProposeError::Unknown(reason.clone())), replies);
         }
     }
 

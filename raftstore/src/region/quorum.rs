@@ -33,10 +33,10 @@ impl Replica {
             && !self.changes.any()
             && !membership::is_joint(&self.region);
         let replicates = |progress: &Progress| progress.state == ProgressState::Replicate;
-        let own = self.region.peer_on(store).and_then(|peer| self.node.raft.prs().get(peer.id.0));
+        let progress = self.region.peer_on(store).and_then(|peer| self.node.raft.prs().get(peer.id.0));
         let (others, needed) = self.voters_progress();
         is_steady
-            && own.is_some_and(replicates)
+            && progress.is_some_and(replicates)
             && others.filter(|(peer, progress)| replicates(progress) && rank(peer.store) < rank(store)).count()
                 >= needed
     }

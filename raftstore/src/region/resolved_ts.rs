@@ -42,8 +42,9 @@ impl ResolvedTsState {
     /// Records a resolved timestamp from the leader. `applied` is this replica's applied index.
     pub fn told(&mut self, mark: ResolvedTsMark, applied: LogIndex) {
         self.advance(applied);
-        let is_news =
-            |known: &ResolvedTsMark| mark.epoch > known.epoch || (mark.epoch == known.epoch && mark.ts > known.ts);
+        let is_news = |known_mark: &ResolvedTsMark| {
+            mark.epoch > known_mark.epoch || (mark.epoch == known_mark.epoch && mark.ts > known_mark.ts)
+        };
         if !self.reached.as_ref().is_none_or(is_news) {
             return;
         }
@@ -86,30 +87,30 @@ mod tests {
 
     #[test]
     fn a_mark_counts_when_it_is_reached_and_the_one_before_until_then() {
-        let mut known = ResolvedTsState::default();
+        let mut state = ResolvedTsState::default();
         let readable =
-            |known: &mut ResolvedTsState, applied| known.readable(epoch(1), LogIndex(applied)).map(|ts| ts.0);
-        known.told(mark(1, 100, 7), LogIndex(7));
-        known.told(mark(1, 200, 9), LogIndex(7));
-        assert_eq!((readable(&mut known, 8), known.latest()), (Some(100), Some(Timestamp(200))));
+            |state: &mut ResolvedTsState, applied| state.readable(epoch(1), LogIndex(applied)).map(|ts| ts.0);
+        state.told(mark(1, 100, 7), LogIndex(7));
+        state.told(mark(1, 200, 9), LogIndex(7));
+        assert_eq!((readable(&mut state, 8), state.latest()), (Some(100), Some(Timestamp(200))));
         // A newer resolved timestamp (300) must not replace the pending one (200). Otherwise a replica that always lags
         // would never reach any of them.
-        known.told(mark(1, 300, 11), LogIndex(8));
-        assert_eq!(readable(&mut known, 9), Some(200));
+        state.told(mark(1, 300, 11), LogIndex(8));
+        assert_eq!(readable(&mut state, 9), Some(200));
         // A delayed, older resolved timestamp is ignored.
-        known.told(mark(1, 150, 8), LogIndex(9));
-        assert_eq!(readable(&mut known, 9), Some(200));
+        state.told(mark(1, 150, 8), LogIndex(9));
+        assert_eq!(readable(&mut state, 9), Some(200));
     }
 
     #[test]
     fn a_mark_does_not_outlive_its_epoch() {
-        let mut known = ResolvedTsState::default();
-        known.told(mark(1, 100, 7), LogIndex(7));
-        assert_eq!(known.readable(epoch(2), LogIndex(8)), None);
-        known.told(mark(1, 200, 20), LogIndex(8));
-        known.told(mark(2, 150, 9), LogIndex(8));
-        assert_eq!(known.readable(epoch(2), LogIndex(9)), Some(Timestamp(150)));
-        known.told(mark(1, 500, 9), LogIndex(9));
-        assert_eq!(known.readable(epoch(2), LogIndex(9)), Some(Timestamp(150)));
+        let mut state = ResolvedTsState::default();
+        state.told(mark(1, 100, 7), LogIndex(7));
+        assert_eq!(state.readable(epoch(2), LogIndex(8)), None);
+        state.told(mark(1, 200, 20), LogIndex(8));
+        state.told(mark(2, 150, 9), LogIndex(8));
+        assert_eq!(state.readable(epoch(2), LogIndex(9)), Some(Timestamp(150)));
+        state.told(mark(1, 500, 9), LogIndex(9));
+        assert_eq!(state.readable(epoch(2), LogIndex(9)), Some(Timestamp(150)));
     }
 }

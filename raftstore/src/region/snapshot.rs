@@ -116,14 +116,14 @@ impl Snapshots {
     /// longer send.
     pub(super) fn wanted(&mut self, applied: LogIndex, orders: &mut SnapshotOrders) -> bool {
         let stale = match &self.kept {
-            Some(kept) if !kept.offered || !kept.sending.is_empty() => return false,
-            Some(kept) => {
-                orders.discard(kept.id);
+            Some(retained) if !retained.offered || !retained.sending.is_empty() => return false,
+            Some(retained) => {
+                orders.discard(retained.id);
                 true
             }
             None => false,
         };
-        let kept = |id| RetainedSnapshot {
+        let new_retained = |id| RetainedSnapshot {
             id,
             since: applied,
             offered: false,
@@ -131,26 +131,31 @@ impl Snapshots {
             sending: BTreeSet::new(),
             ticks_left: self.linger_ticks,
         };
-        self.kept = orders.make(self.region).map(kept);
+        self.kept = orders.make(self.region).map(new_retained);
         stale
     }
 
     /// Marks the outgoing snapshot as outdated after a range change, so that it is no longer sent.
     pub(super) fn outdate(&mut self) {
-        self.kept.iter_mut().for_each(|kept| kept.outdated = true);
+        self.kept.iter_mut().for_each(|retained| retained.outdated = true);
     }
 
     /// Records the result of building an outgoing snapshot: `made` is its log index, or `None` if building failed.
     /// Returns whether raft-rs may send the snapshot.
-    pub(super) fn made(&mut self, id: SnapshotId, made: Option<LogIndex>, orders: &mut SnapshotOrders) -> bool {
-        match (&mut self.kept, made) {
-            (Some(kept), Some(index)) if kept.id == id && !kept.outdated => {
-                kept.since = index;
-                kept.offered = true;
-                kept.ticks_left = self.linger_ticks;
+    pub(super) fn made(
+        &mut self,
+        id: SnapshotId,
+        snapshot_index: Option<LogIndex>,
+        orders: &mut SnapshotOrders,
+    ) -> bool {
+        match (&mut self.kept, snapshot_index) {
+            (Some(retained), Some(index)) if retained.id == id && !retained.outdated => {
+                retained.since = index;
+                retained.offered = true;
+                retained.ticks_left = self.linger_ticks;
                 true
             }
-            (Some(kept), _) if kept.id == id => {
+            (Some(retained), _) if retained.id == id => {
                 orders.discard(id);
                 self.kept = None;
                 false
@@ -167,30 +172,33 @@ impl Snapshots {
         message: wire::RaftMessage,
         orders: &mut SnapshotOrders,
     ) -> bool {
-        let Some(kept) = self.kept.as_mut().filter(|kept| kept.offered && !kept.outdated) else { return false };
-        kept.sending.insert(peer);
-        orders.tasks.push(SnapshotTask::Send(Box::new(SendTask { id: kept.id, to, peer, message })));
+        let Some(retained) = self.kept.as_mut().filter(|retained| retained.offered && !retained.outdated) else {
+            return false;
+        };
+        retained.sending.insert(peer);
+        orders.tasks.push(SnapshotTask::Send(Box::new(SendTask { id: retained.id, to, peer, message })));
         true
     }
 
     /// Records the end of a transfer, and restarts the snapshot's expiry timer.
     pub(super) fn sent(&mut self, id: SnapshotId, peer: PeerId) {
-        if let Some(kept) = self.kept.as_mut().filter(|kept| kept.id == id) {
-            kept.sending.remove(&peer);
-            kept.ticks_left = self.linger_ticks;
+        if let Some(retained) = self.kept.as_mut().filter(|retained| retained.id == id) {
+            retained.sending.remove(&peer);
+            retained.ticks_left = self.linger_ticks;
         }
     }
 
     /// Discards the outgoing snapshot if it is not being sent, and has expired or is outdated. Returns whether it did
     /// so; the caller must then stop offering the snapshot to raft-rs.
     pub(super) fn tick(&mut self, orders: &mut SnapshotOrders) -> bool {
-        let Some(kept) = self.kept.as_mut().filter(|kept| kept.offered && kept.sending.is_empty()) else {
+        let Some(retained) = self.kept.as_mut().filter(|retained| retained.offered && retained.sending.is_empty())
+        else {
             return false;
         };
-        kept.ticks_left = kept.ticks_left.saturating_sub(1);
-        let over = kept.outdated || kept.ticks_left == 0;
+        retained.ticks_left = retained.ticks_left.saturating_sub(1);
+        let over = retained.outdated || retained.ticks_left == 0;
         if over {
-            orders.discard(kept.id);
+            orders.discard(retained.id);
             self.kept = None;
         }
         over
@@ -198,7 +206,7 @@ impl Snapshots {
 
     /// Returns the index from which the log must be kept for the outgoing snapshot's receivers.
     pub(super) fn log_needed_from(&self) -> Option<LogIndex> {
-        self.kept.as_ref().map(|kept| kept.since)
+        self.kept.as_ref().map(|retained| retained.since)
     }
 
     /// Returns whether there is neither an outgoing nor an incoming snapshot.
@@ -307,8 +315,8 @@ impl Snapshots {
     /// Discards the outgoing and incoming snapshots when the replica is removed. A running installation cannot be
     /// stopped; see [`Snapshots::busy`].
     pub(super) fn close(&mut self, orders: &mut SnapshotOrders) {
-        if let Some(kept) = self.kept.take() {
-            orders.discard(kept.id);
+        if let Some(retained) = self.kept.take() {
+            orders.discard(retained.id);
         }
         if let Some(IncomingSnapshotState::Accepted(_, folder, _)) = self.incoming.take() {
             orders.refuse(folder);

@@ -81,9 +81,13 @@ impl SnapshotMeta {
         let (region, merges, parts) = from_wire(content)?;
         let metadata = snapshot.get_metadata();
         let (ids, stores): (BTreeSet<_>, BTreeSet<_>) = region.peers.iter().map(|p| (p.id, p.store)).unzip();
-        let told = conf_state(&region);
+        let expected_state = conf_state(&region);
         let clean = ids.len() == region.peers.len() && stores.len() == region.peers.len();
-        if !clean || told.voters.is_empty() || !same(&told, metadata.get_conf_state()) || region.range.is_empty() {
+        if !clean
+            || expected_state.voters.is_empty()
+            || !same(&expected_state, metadata.get_conf_state())
+            || region.range.is_empty()
+        {
             return Err("its region and its membership do not fit".into());
         }
         if metadata.index == 0 || metadata.term == 0 {

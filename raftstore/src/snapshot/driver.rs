@@ -74,21 +74,24 @@ impl SnapshotDriver {
     pub fn start(&self, task: SnapshotTask) -> Option<SnapshotInstaller> {
         match task {
             SnapshotTask::Make(id) => {
-                let made = self.make(id);
-                self.handle.complete(Event::SnapshotMade(id, made));
+                let generated = self.make(id);
+                self.handle.complete(Event::SnapshotMade(id, generated));
             }
             SnapshotTask::Send(task) => {
                 let SendTask { id, to, peer, message } = *task;
-                let made = self.intact(id);
-                let (handle, bytes) = (self.handle.clone(), made.as_ref().map_or(0, |made| made.content.bytes()));
+                let generated = self.intact(id);
+                let (handle, bytes) =
+                    (self.handle.clone(), generated.as_ref().map_or(0, |generated| generated.content.bytes()));
                 handle.counters().sent.begin();
-                let told = move |outcome: Outcome| {
+                let report_outcome = move |outcome: Outcome| {
                     handle.counters().sent.end(outcome.is_ok().then_some(bytes));
                     handle.complete(Event::SnapshotSent { id, peer, outcome });
                 };
-                match made {
-                    Some(made) => self.transport.send_snapshot(OutgoingSnapshot::new(to, message, made, told)),
-                    None => told(Err("it was removed".into())),
+                match generated {
+                    Some(generated) => {
+                        self.transport.send_snapshot(OutgoingSnapshot::new(to, message, generated, report_outcome))
+                    }
+                    None => report_outcome(Err("it was removed".into())),
                 }
             }
             SnapshotTask::Discard(id) => drop(self.made.lock().remove(&id)),
@@ -108,20 +111,23 @@ impl SnapshotDriver {
 
     /// Returns a built snapshot, unless it was removed or its files were damaged since. The region then builds another.
     fn intact(&self, id: SnapshotId) -> Option<Arc<GeneratedSnapshot>> {
-        let made = self.made.lock().get(&id).cloned()?;
-        let Err(error) = check_parts(self.engine.files(), &made.folder, &made.content.parts) else { return Some(made) };
+        let generated = self.made.lock().get(&id).cloned()?;
+        let Err(error) = check_parts(self.engine.files(), &generated.folder, &generated.content.parts) else {
+            return Some(generated);
+        };
         error!(region = id.region.0, %error, "the files of an outgoing snapshot are damaged");
         self.handle.complete(Event::SnapshotMade(id, Err(error.to_string())));
         None
     }
 
     fn make(&self, id: SnapshotId) -> Result<SnapshotMeta, String> {
-        let made = self.export(id.region, &format!("made-{}-{}", id.region.0, id.number));
-        let made = made.inspect_err(|reason| warn!(region = id.region.0, reason, "a snapshot could not be made"))?;
-        let content = made.content.clone();
+        let exported = self.export(id.region, &format!("made-{}-{}", id.region.0, id.number));
+        let exported =
+            exported.inspect_err(|reason| warn!(region = id.region.0, reason, "a snapshot could not be made"))?;
+        let content = exported.content.clone();
         let (index, bytes) = (content.position.index.0, content.bytes());
         info!(region = id.region.0, index, bytes, parts = content.parts.len(), "a snapshot is made");
-        self.made.lock().insert(id, Arc::new(made));
+        self.made.lock().insert(id, Arc::new(exported));
         Ok(content)
     }
 
@@ -131,12 +137,12 @@ impl SnapshotDriver {
         let parts = Vec::new();
         // Create `GeneratedSnapshot` before exporting, so that its `Drop` deletes the folder if the export fails.
         let content = SnapshotMeta { position, region, merges, parts };
-        let mut made = GeneratedSnapshot { engine: self.engine.clone(), folder: folder.into(), content };
-        let parts = self.engine.export(&*snapshot, &made.content.region.range, folder);
+        let mut generated = GeneratedSnapshot { engine: self.engine.clone(), folder: folder.into(), content };
+        let parts = self.engine.export(&*snapshot, &generated.content.region.range, folder);
         if matches!(parts, Err(EngineError::Corrupt(_))) {
-            self.handle.read_failed(made.content.region.id);
+            self.handle.read_failed(generated.content.region.id);
         }
-        made.content.parts = parts.map_err(|e| e.to_string())?;
-        Ok(made)
+        generated.content.parts = parts.map_err(|e| e.to_string())?;
+        Ok(generated)
     }
 }

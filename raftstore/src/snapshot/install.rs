@@ -117,7 +117,7 @@ fn decode_merged_away(away: wire::MergedAway) -> MergedSource {
 }
 
 fn decode_marker(value: &[u8]) -> Result<InstallTask, EngineError> {
-    let corrupt = |why: String| EngineError::Corrupt(format!("snapshot marker: {why}"));
+    let corrupt = |reason: String| EngineError::Corrupt(format!("snapshot marker: {reason}"));
     let Some((&keys::VERSION, body)) = value.split_first() else {
         return Err(corrupt(format!("version {:?}, this program knows {}", value.first(), keys::VERSION)));
     };

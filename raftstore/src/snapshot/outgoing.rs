@@ -32,10 +32,10 @@ impl OutgoingSnapshot {
     pub(super) fn new(
         to: StoreId,
         message: wire::RaftMessage,
-        made: Arc<GeneratedSnapshot>,
-        told: impl FnOnce(Outcome) + Send + 'static,
+        snapshot: Arc<GeneratedSnapshot>,
+        on_outcome: impl FnOnce(Outcome) + Send + 'static,
     ) -> Self {
-        OutgoingSnapshot { to, message, made, part: 0, offset: 0, sent: 0, told: Some(Box::new(told)) }
+        OutgoingSnapshot { to, message, made: snapshot, part: 0, offset: 0, sent: 0, told: Some(Box::new(on_outcome)) }
     }
 
     /// The receiving store.
@@ -93,8 +93,8 @@ impl OutgoingSnapshot {
     }
 
     fn tell(&mut self, outcome: Outcome) {
-        if let Some(told) = self.told.take() {
-            told(outcome);
+        if let Some(on_outcome) = self.told.take() {
+            on_outcome(outcome);
         }
     }
 }

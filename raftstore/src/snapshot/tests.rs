@@ -109,7 +109,7 @@ fn check((engine, log): &Disk, new: bool) {
     let get = |key: Bytes| snapshot.get(Cf::Meta, &key).unwrap();
     assert_eq!(get(keys::snapshot_key(REGION)), None);
     let applied = keys::decode_apply(&get(keys::apply_key(REGION)).unwrap()).unwrap();
-    let known = keys::decode_region(&get(keys::region_key(REGION)).unwrap()).unwrap();
+    let region = keys::decode_region(&get(keys::region_key(REGION)).unwrap()).unwrap();
     let state = log.load(REGION).unwrap().unwrap();
     let source = MERGED_AWAY.region;
     assert_eq!(get(keys::region_key(source)).is_none(), new);
@@ -118,11 +118,11 @@ fn check((engine, log): &Disk, new: bool) {
     assert_eq!(tombstone, new.then_some(MERGED_AWAY.tombstone));
     if new {
         assert_eq!((applied.applied.index, applied.commit), (LogIndex(20), LogIndex(20)));
-        assert_eq!(known.epoch.version, 2);
+        assert_eq!(region.epoch.version, 2);
         assert_eq!((state.truncated, state.last), (applied.applied, applied.applied));
         assert_eq!((state.hard_state.term, state.hard_state.vote, state.hard_state.commit), (8, 0, 20));
     } else {
-        assert_eq!((applied.applied.index, known.epoch.version), (keys::INITIAL.index, 1));
+        assert_eq!((applied.applied.index, region.epoch.version), (keys::INITIAL.index, 1));
         assert_eq!((state.truncated.index, state.last.index), (LogIndex(5), LogIndex(30)));
     }
     assert!(engine.files().folders().unwrap().is_empty());
@@ -149,11 +149,11 @@ fn dies_after(steps: usize, disk: Disk, maker: &dyn Engine, crash: impl FnOnce(D
 fn a_crash_behind_any_step_ends_in_one_state_in_memory() {
     for steps in 0..=STEPS {
         // `kept` is how many of the unsynced writes survive the crash: none, one or all.
-        for kept in [0, 1, 100] {
+        for surviving in [0, 1, 100] {
             let (engine, log) = (MemoryEngine::crashable(), Arc::new(MemoryLog::crashable()));
             let crash = {
                 let (engine, log) = (engine.clone(), log.clone());
-                move |_| -> Disk { (Arc::new(engine.after_crash(kept)), Arc::new(log.after_crash(kept))) }
+                move |_| -> Disk { (Arc::new(engine.after_crash(surviving)), Arc::new(log.after_crash(surviving))) }
             };
             dies_after(steps, (Arc::new(engine), log), &MemoryEngine::new(), crash);
         }

@@ -60,9 +60,9 @@ pub fn bootstrap(
     let mut first = LogBatch::default();
     for region in regions.iter().filter(|r| r.peer_on(store).is_some()) {
         // Skip a region that exists, was destroyed, or is installing a snapshot.
-        let known = |key: Bytes| Ok::<_, EngineError>(snapshot.get(Cf::Meta, &key)?.is_some());
-        let (here, destroyed) = (known(keys::region_key(region.id))?, known(keys::tombstone_key(region.id))?);
-        if here || destroyed || known(keys::snapshot_key(region.id))? {
+        let has_record = |key: Bytes| Ok::<_, EngineError>(snapshot.get(Cf::Meta, &key)?.is_some());
+        let (here, destroyed) = (has_record(keys::region_key(region.id))?, has_record(keys::tombstone_key(region.id))?);
+        if here || destroyed || has_record(keys::snapshot_key(region.id))? {
             continue;
         }
         match log.load(region.id)? {
@@ -196,7 +196,7 @@ fn replica(
     region: Arc<Region>,
     cache_bytes: usize,
 ) -> Result<Replica, BootError> {
-    let damaged = |why: String| BootError::Damaged { region: region.id, why };
+    let damaged = |reason: String| BootError::Damaged { region: region.id, why: reason };
     let peer =
         region.peer_on(config.store).ok_or_else(|| damaged(format!("store {} has no peer in it", config.store.0)))?;
     let apply = apply_state(snapshot, region.id)?.ok_or_else(|| damaged("it has no apply state".into()))?;

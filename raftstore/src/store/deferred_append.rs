@@ -42,7 +42,7 @@ impl DeferredAppends {
     /// Ranks `store` first, because a quorum needed its acknowledgement.
     pub(super) fn was_needed(&mut self, store: StoreId) {
         if self.order.first() != Some(&store) {
-            self.order.retain(|known| *known != store);
+            self.order.retain(|queued_store| *queued_store != store);
             self.order.insert(0, store);
         }
     }
@@ -50,7 +50,7 @@ impl DeferredAppends {
     /// Returns the rank of a follower's store, which decides whose appends are delayed. Rank 0 is the store whose
     /// acknowledgement most recently helped to commit an entry. A store that never did ranks last.
     pub(super) fn rank(&self, store: StoreId) -> usize {
-        self.order.iter().position(|known| *known == store).unwrap_or(usize::MAX)
+        self.order.iter().position(|queued_store| *queued_store == store).unwrap_or(usize::MAX)
     }
 
     /// Queues a Raft message for `store`. If `may_wait` is true, it may be delayed for batching. Otherwise the store's

@@ -122,10 +122,10 @@ impl StoreCore {
     /// the leadership goes to them in the order of their store ids, until it reaches one whose copy is good.
     pub(super) fn hand_over_unreadable(&mut self, now: Instant, region: RegionId) {
         let Some(replica) = self.replicas.get(&region).filter(|replica| replica.leads()) else { return };
-        let own = self.config.store;
+        let own_store = self.config.store;
         let voters = replica.region().peers.iter().filter(|peer| peer.role == PeerRole::Voter).map(|peer| peer.store);
-        let mut heirs = Vec::from_iter(voters.filter(|store| *store != own && self.beats.lives(*store)));
-        heirs.sort_by_key(|store| (self.disk_defect(*store).is_some(), *store < own, *store));
+        let mut heirs = Vec::from_iter(voters.filter(|store| *store != own_store && self.beats.lives(*store)));
+        heirs.sort_by_key(|store| (self.disk_defect(*store).is_some(), *store < own_store, *store));
         if let Some(replica) = self.replica(region) {
             heirs.into_iter().find(|heir| replica.give_up(now, |store| store == *heir));
         }
@@ -141,8 +141,8 @@ impl StoreCore {
         let able = |store| fit_stores.contains(&store);
         let led = self.replicas.iter_mut().filter(|(_, replica)| replica.leads());
         // Replicas are visited in order of region id, so PD's region (id 1) is transferred first.
-        let given = led.filter_map(|(region, replica)| replica.give_up(now, able).then_some(*region));
-        self.dirty.extend(given.take(HANDED_OVER_A_TICK));
+        let transferred = led.filter_map(|(region, replica)| replica.give_up(now, able).then_some(*region));
+        self.dirty.extend(transferred.take(HANDED_OVER_A_TICK));
     }
 }
 

@@ -278,20 +278,20 @@ impl Script {
     }
 
     fn crash(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
-        let kept = args.take_key("kept").unwrap_or("0").parse()?;
+        let surviving = args.take_key("kept").unwrap_or("0").parse()?;
         let id = store(args.next_pos().ok_or("a store")?)?;
         let node = self.nodes.get_mut(&id).ok_or("no such store")?;
         writeln!(
             self.output,
             "s{id} loses {} of {} unsynced log batches, {} of {} unsynced state batches",
-            node.log.unsynced().saturating_sub(kept),
+            node.log.unsynced().saturating_sub(surviving),
             node.log.unsynced(),
-            node.engine.unsynced().saturating_sub(kept),
+            node.engine.unsynced().saturating_sub(surviving),
             node.engine.unsynced(),
         )?;
         node.life = None;
-        node.log = Arc::new(node.log.after_crash(kept));
-        node.engine = node.engine.after_crash(kept);
+        node.log = Arc::new(node.log.after_crash(surviving));
+        node.engine = node.engine.after_crash(surviving);
         node.disk_held = false;
         self.network.retain(|(from, to, _)| from.0 != id && to.0 != id);
         Ok(())
@@ -366,19 +366,19 @@ impl Script {
         }
         let trace = self.trace;
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
-        let Some(life) = &mut node.life else { return Ok(()) };
+        let Some(incarnation) = &mut node.life else { return Ok(()) };
         if let Some(write) = effects.log {
             if trace && !write.batch.is_empty() {
                 writeln!(self.output, "s{id} writes {}", describe_write(&write))?;
             }
             node.log.write(write.batch.clone(), false)?;
-            life.writes.push_back(write);
+            incarnation.writes.push_back(write);
         }
         if !effects.apply.is_empty() {
-            life.tasks.push_back(effects.apply);
+            incarnation.tasks.push_back(effects.apply);
         }
-        life.maintenance |= effects.maintenance;
-        life.snapshots.tasks.extend(effects.snapshots);
+        incarnation.maintenance |= effects.maintenance;
+        incarnation.snapshots.tasks.extend(effects.snapshots);
         Ok(())
     }
 
@@ -410,16 +410,16 @@ impl Script {
 
     fn complete(&mut self, id: u64) -> Result<bool, Box<dyn Error>> {
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(false) };
-        let Some(life) = &mut node.life else { return Ok(false) };
+        let Some(incarnation) = &mut node.life else { return Ok(false) };
         let mut events = Vec::new();
         if !node.disk_held
-            && let Some(last) = life.writes.back()
+            && let Some(last) = incarnation.writes.back()
         {
             node.log.sync()?;
             events.push(Event::LogWritten(last.sequence));
-            life.writes.clear();
+            incarnation.writes.clear();
         }
-        if let Some(tasks) = life.tasks.pop_front() {
+        if let Some(tasks) = incarnation.tasks.pop_front() {
             if self.trace {
                 for ApplyTask { region, work } in &tasks {
                     match work {
@@ -430,7 +430,7 @@ impl Script {
                     }
                 }
             }
-            events.push(Event::Applied(life.applier.run(tasks)?));
+            events.push(Event::Applied(incarnation.applier.run(tasks)?));
             self.hash_marked(id);
         }
         if events.is_empty() {
@@ -442,13 +442,13 @@ impl Script {
 
     fn maintenance(&mut self, id: u64) -> Outcome {
         let node = self.nodes.get_mut(&id).ok_or("no such store")?;
-        let life = node.life.as_mut().ok_or("it is down")?;
-        let wanted = std::mem::take(&mut life.maintenance);
-        if wanted {
+        let incarnation = node.life.as_mut().ok_or("it is down")?;
+        let maintenance = std::mem::take(&mut incarnation.maintenance);
+        if maintenance {
             node.engine.sync()?;
             self.turn(id, vec![Event::MaintenanceDone])?;
         }
-        writeln!(self.output, "s{id} {}", if wanted { "synced its state" } else { "has nothing to sync" })?;
+        writeln!(self.output, "s{id} {}", if maintenance { "synced its state" } else { "has nothing to sync" })?;
         Ok(())
     }
 
@@ -457,9 +457,9 @@ impl Script {
         let mut newest = BTreeMap::<RegionId, Region>::new();
         let seen = self.nodes.values().filter_map(|n| n.life.as_ref()).flat_map(|life| life.handle.statuses());
         for region in self.founded.iter().cloned().chain(seen.map(|s| Region::clone(&s.view.region))) {
-            let known = newest.entry(region.id).or_insert_with(|| region.clone());
-            if known.epoch < region.epoch {
-                *known = region;
+            let newest_region = newest.entry(region.id).or_insert_with(|| region.clone());
+            if newest_region.epoch < region.epoch {
+                *newest_region = region;
             }
         }
         newest.into_values().collect()
@@ -524,11 +524,11 @@ impl Script {
 
     fn show_regions(&mut self) -> Outcome {
         for (id, node) in &self.nodes {
-            let Some(life) = &node.life else {
+            let Some(incarnation) = &node.life else {
                 writeln!(self.output, "s{id} is down")?;
                 continue;
             };
-            for status in life.handle.statuses() {
+            for status in incarnation.handle.statuses() {
                 writeln!(self.output, "s{id} {}", describe_region(&status.view.region))?;
             }
         }
@@ -618,19 +618,19 @@ impl Script {
     /// Runs the script command `pace`, which prints how slow each store's log disk is, from 0 to 100.
     fn pace(&mut self) -> Outcome {
         for (id, node) in &self.nodes {
-            let Some(life) = &node.life else { continue };
-            writeln!(self.output, "s{id}: {}", life.handle.slow_score())?;
+            let Some(incarnation) = &node.life else { continue };
+            writeln!(self.output, "s{id}: {}", incarnation.handle.slow_score())?;
         }
         Ok(())
     }
 
     fn status(&mut self) -> Outcome {
         for (id, node) in &self.nodes {
-            let Some(life) = &node.life else {
+            let Some(incarnation) = &node.life else {
                 writeln!(self.output, "s{id} is down")?;
                 continue;
             };
-            for ReplicaStatus { view, applied, committed, .. } in life.handle.statuses() {
+            for ReplicaStatus { view, applied, committed, .. } in incarnation.handle.statuses() {
                 let log = node.log.load(view.region.id)?.unwrap_or_default();
                 writeln!(
                     self.output,
@@ -695,8 +695,8 @@ fn kind(message: &RaftMessage) -> String {
     if message.gone.is_some() {
         return "gone".into();
     }
-    if let Some(ask) = message.merge_ask {
-        return if ask.abandon { "MergeAsk to abandon".into() } else { "MergeAsk".into() };
+    if let Some(merge_request) = message.merge_ask {
+        return if merge_request.abandon { "MergeAsk to abandon".into() } else { "MergeAsk".into() };
     }
     if let Some(verdict) = message.merge_verdict {
         return if verdict.absorbed { "MergeVerdict absorbed".into() } else { "MergeVerdict never".into() };

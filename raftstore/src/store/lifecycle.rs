@@ -109,22 +109,22 @@ impl StoreCore {
             return self.received_by_nobody(now, region, to, envelope, out);
         };
         self.dirty.insert(region);
-        let (epoch, own) = (envelope.epoch.map(Epoch::from).unwrap_or_default(), replica.peer().id);
+        let (epoch, own_id) = (envelope.epoch.map(Epoch::from).unwrap_or_default(), replica.peer().id);
         // If a newer message is addressed to a different peer id, this store was removed from the region and added
         // again. "Newer" is judged by the epoch. An uninitialised replica has no epoch, so it compares peer ids, which
         // only grow.
         let newer = match replica.is_initialised() {
             true => epoch.conf_ver > replica.region().epoch.conf_ver,
-            false => to.is_some_and(|to| to.id > own),
+            false => to.is_some_and(|to| to.id > own_id),
         };
-        if newer && to.is_some_and(|to| to.id != own) {
+        if newer && to.is_some_and(|to| to.id != own_id) {
             let reason = "another peer takes its place on this store";
             return out.removed.push(Removal { region, epoch, reason, merged: None });
         }
         if let Some(gone) = &envelope.gone {
             // Act on a removal notice only if it is for this peer id. The store may have rejoined the region as a new
             // peer since.
-            if let (Ok(gone), true) = (Region::try_from(gone.clone()), to.is_some_and(|to| to.id == own)) {
+            if let (Ok(gone), true) = (Region::try_from(gone.clone()), to.is_some_and(|to| to.id == own_id)) {
                 replica.told_of_removal(gone, out);
             }
         } else if !replica.answer_stranger(&envelope, out) {
@@ -175,9 +175,9 @@ impl StoreCore {
     /// Returns a region on this store whose keys overlap `range`, ignoring the live replicas listed in `but`. Replicas
     /// that are still being deleted count too, and so do the ranges of snapshots that are being installed.
     pub(super) fn covered_by(&self, range: &proto::KeyRange, but: &[RegionId]) -> Option<RegionId> {
-        let held = self.replicas.values().map(|replica| &**replica.region());
+        let regions = self.replicas.values().map(|replica| &**replica.region());
         let arriving = self.replicas.values().filter_map(Replica::arriving);
-        let alive = held.chain(arriving).filter(|region| !but.contains(&region.id));
+        let alive = regions.chain(arriving).filter(|region| !but.contains(&region.id));
         let overlaps = |region: &&Region| !region.range.is_empty() && region.range.intersect(range).is_some();
         alive.chain(self.absent.dying.values().map(|region| &**region)).find(overlaps).map(|region| region.id)
     }

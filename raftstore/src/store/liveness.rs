@@ -152,9 +152,9 @@ impl StoreCore {
             return;
         }
         if self.beats.ticks.is_multiple_of(self.config.election_ticks) || self.beats.targets.is_empty() {
-            let own = self.config.store;
+            let own_store = self.config.store;
             let peers = self.replicas.values().flat_map(|replica| replica.region().peers.iter());
-            self.beats.targets = peers.map(|peer| peer.store).filter(|store| *store != own).collect();
+            self.beats.targets = peers.map(|peer| peer.store).filter(|store| *store != own_store).collect();
         }
         let beat = wire::StoreBeat {
             store_id: self.config.store.0,

@@ -104,8 +104,9 @@ impl StoreCore {
 
     /// Delivers the outgoing messages that are addressed to this store itself, which happens in merges.
     pub(super) fn talk_to_itself(&mut self, now: Instant, out: &mut Outbox) {
-        let own = self.config.store;
-        let (here, away): (Vec<_>, Vec<_>) = std::mem::take(&mut out.messages).into_iter().partition(|m| m.0 == own);
+        let own_store = self.config.store;
+        let (here, away): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut out.messages).into_iter().partition(|m| m.0 == own_store);
         out.messages = away;
         for (_, envelope) in here {
             self.received(now, envelope, out);
@@ -117,24 +118,24 @@ impl StoreCore {
         let peer = |p: Option<wire::Peer>| p.and_then(|p| Peer::try_from(p).ok());
         let (Some(from), Some(to)) = (peer(envelope.from), peer(envelope.to)) else { return };
         let region = RegionId(envelope.region_id);
-        if let Some(ask) = envelope.merge_ask {
-            self.merge_asked(region, from, to, ask, out);
+        if let Some(merge_request) = envelope.merge_ask {
+            self.merge_asked(region, from, to, merge_request, out);
         } else if let Some(verdict) = envelope.merge_verdict {
             self.merge_judged(region, to, verdict, out);
         }
     }
 
-    fn merge_asked(&mut self, target: RegionId, from: Peer, to: Peer, ask: wire::MergeAsk, out: &mut Outbox) {
-        let source = RegionId(ask.source_id);
+    fn merge_asked(&mut self, target: RegionId, from: Peer, to: Peer, request: wire::MergeAsk, out: &mut Outbox) {
+        let source = RegionId(request.source_id);
         let buried = self.absent.tombstones.get(&source).and_then(|buried| buried.merged);
         let absorbed = buried.filter(|(into, _)| *into == target);
-        let then = ask.target_epoch.map(Epoch::from).unwrap_or_default();
+        let then = request.target_epoch.map(Epoch::from).unwrap_or_default();
         let here = self.replicas.get(&target).filter(|replica| replica.peer().id == to.id);
         let gone_on = here.is_some_and(|replica| moved_on(replica.region().epoch, then))
             || (buried.is_none() && self.ended_behind(target, to, then));
         if gone_on || absorbed.is_some() {
             let verdict = wire::MergeVerdict {
-                source_epoch: ask.source_epoch,
+                source_epoch: request.source_epoch,
                 target_id: target.0,
                 absorbed: absorbed.is_some(),
                 target_version: absorbed.map(|(_, version)| version).unwrap_or_default(),
@@ -146,16 +147,16 @@ impl StoreCore {
             && replica.leads()
             && replica.region().epoch == then
         {
-            replica.asked_to_merge(ask, prepared.as_ref().map(|(region, prepared)| (&**region, prepared)));
+            replica.asked_to_merge(request, prepared.as_ref().map(|(region, prepared)| (&**region, prepared)));
         }
     }
 
     /// Returns whether the local tombstone of the merge target shows that its peer `own` moved past the epoch `then`,
     /// and was later merged into a third region. Unless the source has a tombstone here too, the source's merge can
     /// then never commit.
-    fn ended_behind(&self, target: RegionId, own: Peer, then: Epoch) -> bool {
+    fn ended_behind(&self, target: RegionId, own_peer: Peer, then: Epoch) -> bool {
         let ended =
-            |buried: &Tombstone| buried.peer == own.id && buried.merged.is_some() && moved_on(buried.epoch, then);
+            |buried: &Tombstone| buried.peer == own_peer.id && buried.merged.is_some() && moved_on(buried.epoch, then);
         self.absent.tombstones.get(&target).is_some_and(ended)
     }
 
@@ -185,7 +186,7 @@ impl StoreCore {
     /// about its membership, it is told of the merge.
     pub(super) fn answer_orphan(&self, region: RegionId, from: Peer, envelope: &wire::RaftMessage, out: &mut Outbox) {
         let Some(buried) = self.absent.tombstones.get(&region) else { return };
-        let (Some((into, version)), Some(own)) = (buried.merged, envelope.to.and_then(|p| Peer::try_from(p).ok()))
+        let (Some((into, version)), Some(own_peer)) = (buried.merged, envelope.to.and_then(|p| Peer::try_from(p).ok()))
         else {
             return;
         };
@@ -200,15 +201,15 @@ impl StoreCore {
                 absorbed: true,
                 target_version: version,
             };
-            judge(region, own, from, verdict, out);
+            judge(region, own_peer, from, verdict, out);
         }
     }
 }
 
-fn judge(source: RegionId, own: Peer, to: Peer, verdict: wire::MergeVerdict, out: &mut Outbox) {
+fn judge(source: RegionId, own_peer: Peer, to: Peer, verdict: wire::MergeVerdict, out: &mut Outbox) {
     let envelope = wire::RaftMessage {
         region_id: source.0,
-        from: Some(own.into()),
+        from: Some(own_peer.into()),
         to: Some(to.into()),
         merge_verdict: Some(verdict),
         ..wire::RaftMessage::default()

@@ -246,9 +246,9 @@ impl StoreCore {
                     }
                 }
             }
-            Event::SnapshotMade(id, made) => {
+            Event::SnapshotMade(id, snapshot_index) => {
                 if let Some(replica) = self.replica(id.region) {
-                    replica.snapshot_made(id, made, out);
+                    replica.snapshot_made(id, snapshot_index, out);
                 }
             }
             Event::SnapshotSent { id, peer, outcome } => {
@@ -286,13 +286,13 @@ impl StoreCore {
             _ => None,
         };
         if let Some(new) = taken {
-            let why = format!("{} is the id of a region that exists", new.id);
-            return out.replies.push((ticket, RequestOutcome::Admin(Err(AdminError::Refused(why)))));
+            let reason = format!("{} is the id of a region that exists", new.id);
+            return out.replies.push((ticket, RequestOutcome::Admin(Err(AdminError::Refused(reason)))));
         }
         if let AdminChange::Transfer(to) = request.change
-            && let Some(why) = self.leadership_refusal(to)
+            && let Some(reason) = self.leadership_refusal(to)
         {
-            return out.replies.push((ticket, RequestOutcome::Admin(Err(AdminError::Refused(why)))));
+            return out.replies.push((ticket, RequestOutcome::Admin(Err(AdminError::Refused(reason)))));
         }
         let neighbour = match &request.change {
             AdminChange::Merge(into) => self.replicas.get(&into.id).map(|target| target.region().clone()),
@@ -327,11 +327,11 @@ impl StoreCore {
             if written.synced {
                 self.beats.synced(now);
             }
-            for held in written.held {
-                if let Some(replica) = self.replica(held.region) {
-                    replica.persisted(held.number);
+            for messages in written.held {
+                if let Some(replica) = self.replica(messages.region) {
+                    replica.persisted(messages.number);
                 }
-                out.messages.extend(held.messages);
+                out.messages.extend(messages.messages);
             }
         }
     }

@@ -109,8 +109,8 @@ fn memberships(log: &dyn LogEngine, region: &Region, mut indexes: Range<u64>) ->
     Ok(found)
 }
 
-fn damaged(region: RegionId, why: impl Into<String>) -> BootError {
-    BootError::Damaged { region, why: why.into() }
+fn damaged(region: RegionId, reason: impl Into<String>) -> BootError {
+    BootError::Damaged { region, why: reason.into() }
 }
 
 fn stored(engine: &dyn Engine, region: RegionId) -> Result<Region, BootError> {
@@ -205,7 +205,7 @@ fn apply_all(
     }
     let apply = apply_state(&*snapshot, id)?.ok_or_else(|| damaged(id, "it has no apply state"))?;
     let Some(found) = log.load(id)? else { return Ok(apply.applied.index) };
-    check_log(&found, &apply).map_err(|why| damaged(id, why))?;
+    check_log(&found, &apply).map_err(|reason| damaged(id, reason))?;
     let applier = Applier::new(engine.clone(), &StoreConfig::new(store, 0));
     let mut next = apply.applied.index.0 + 1;
     while next <= found.last.index.0 {
@@ -307,12 +307,12 @@ mod tests {
 
     impl Fixture {
         fn with(entries: Vec<Entry>) -> Fixture {
-            let bed = Fixture { engine: Arc::new(MemoryEngine::new()), log: Arc::new(MemoryLog::default()) };
-            bootstrap(&*bed.engine, &*bed.log, STORE, &[region()]).unwrap();
+            let fixture = Fixture { engine: Arc::new(MemoryEngine::new()), log: Arc::new(MemoryLog::default()) };
+            bootstrap(&*fixture.engine, &*fixture.log, STORE, &[region()]).unwrap();
             let hard_state = Some(HardState { term: 6, vote: 2, commit: 6, ..HardState::default() });
             let change = RegionLog { entries, hard_state, ..RegionLog::default() };
-            bed.log.write(LogBatch { regions: vec![(ID, change)] }, true).unwrap();
-            bed
+            fixture.log.write(LogBatch { regions: vec![(ID, change)] }, true).unwrap();
+            fixture
         }
         fn alone(&self, id: RegionId) -> Result<Region, BootError> {
             let engine: Arc<dyn Engine> = self.engine.clone();
@@ -327,52 +327,52 @@ mod tests {
     fn all_of_the_log_is_applied_before_the_membership_changes() {
         let epoch = region().epoch;
         let after = Epoch { version: 2, ..epoch };
-        let bed = Fixture::with(vec![put(6, epoch, "c"), split_at(7, epoch, "g", 7), put(8, after, "d")]);
-        let before = remains(&*bed.engine, &*bed.log).unwrap();
+        let fixture = Fixture::with(vec![put(6, epoch, "c"), split_at(7, epoch, "g", 7), put(8, after, "d")]);
+        let before = remains(&*fixture.engine, &*fixture.log).unwrap();
         assert_eq!((before[0].last.index, before[0].applied), (LogIndex(8), INITIAL));
-        let now = bed.alone(ID).unwrap();
+        let now = fixture.alone(ID).unwrap();
         assert_eq!((now.peers, now.epoch), (vec![peer(1)], Epoch { conf_ver: 101, version: 2 }));
-        assert!(bed.has("c") && bed.has("d"), "the last one was never committed");
-        let log = bed.log.load(ID).unwrap().unwrap();
+        assert!(fixture.has("c") && fixture.has("d"), "the last one was never committed");
+        let log = fixture.log.load(ID).unwrap().unwrap();
         assert_eq!((log.hard_state.term, log.hard_state.vote, log.hard_state.commit), (51, 0, 8));
         // Applying the log has split off region 7. It has no quorum either, and must be recovered although it has no
         // log yet.
-        let found = remains(&*bed.engine, &*bed.log).unwrap();
+        let found = remains(&*fixture.engine, &*fixture.log).unwrap();
         assert_eq!(found.iter().map(|r| r.region.id.0).collect::<Vec<_>>(), [2, 7]);
-        let born = bed.alone(RegionId(7)).unwrap();
+        let born = fixture.alone(RegionId(7)).unwrap();
         assert_eq!((born.range, born.peers.len()), (KeyRange::new("g", "m"), 1));
         // The store can start with both regions.
         let config = StoreConfig::new(STORE, 1);
-        StoreCore::open(config, bed.engine.clone(), bed.log.clone(), Arc::new(FrozenClock)).unwrap();
+        StoreCore::open(config, fixture.engine.clone(), fixture.log.clone(), Arc::new(FrozenClock)).unwrap();
     }
 
     #[test]
     fn what_belongs_to_newer_regions_goes() {
-        let bed = Fixture::with(vec![put(6, region().epoch, "c"), put(7, region().epoch, "h")]);
+        let fixture = Fixture::with(vec![put(6, region().epoch, "c"), put(7, region().epoch, "h")]);
         let floor = RecoveryFloor { keeps: Some((KeyRange::new("", "g"), 4)), ..FLOOR };
-        let engine: Arc<dyn Engine> = bed.engine.clone();
-        let now = go_on_alone(&engine, &*bed.log, STORE, ID, floor, |_| Ok(Vec::new())).unwrap();
+        let engine: Arc<dyn Engine> = fixture.engine.clone();
+        let now = go_on_alone(&engine, &*fixture.log, STORE, ID, floor, |_| Ok(Vec::new())).unwrap();
         assert_eq!((now.range, now.epoch.version), (KeyRange::new("b", "g"), 5));
-        assert_eq!((bed.has("c"), bed.has("h")), (true, false));
+        assert_eq!((fixture.has("c"), fixture.has("h")), (true, false));
     }
 
     #[test]
     fn a_survivor_that_its_own_log_removes_stays_and_twice_is_once() {
-        let bed = Fixture::with(vec![put(6, region().epoch, "c"), removal_of_the_survivor(7, region().epoch)]);
-        let found = remains(&*bed.engine, &*bed.log).unwrap();
+        let fixture = Fixture::with(vec![put(6, region().epoch, "c"), removal_of_the_survivor(7, region().epoch)]);
+        let found = remains(&*fixture.engine, &*fixture.log).unwrap();
         assert_eq!(found[0].unapplied_memberships, [Region { peers: vec![peer(2), peer(3)], ..region() }]);
-        let once = bed.alone(ID).unwrap();
+        let once = fixture.alone(ID).unwrap();
         assert_eq!(once.peers, [peer(1)]);
-        assert_eq!(bed.alone(ID).unwrap(), once);
+        assert_eq!(fixture.alone(ID).unwrap(), once);
     }
 
     #[test]
     fn half_a_snapshot_is_no_survivor() {
-        let bed = Fixture::with(vec![]);
+        let fixture = Fixture::with(vec![]);
         let marker = WriteOp::Put(Cf::Meta, keys::snapshot_key(ID), Bytes::from_static(b"x"));
-        bed.engine.write(WriteBatch { ops: vec![marker] }).unwrap();
-        assert!(remains(&*bed.engine, &*bed.log).unwrap()[0].taking_snapshot);
-        assert!(bed.alone(ID).unwrap_err().to_string().contains("half taken"));
-        assert!(bed.alone(RegionId(9)).unwrap_err().to_string().contains("not here"));
+        fixture.engine.write(WriteBatch { ops: vec![marker] }).unwrap();
+        assert!(remains(&*fixture.engine, &*fixture.log).unwrap()[0].taking_snapshot);
+        assert!(fixture.alone(ID).unwrap_err().to_string().contains("half taken"));
+        assert!(fixture.alone(RegionId(9)).unwrap_err().to_string().contains("not here"));
     }
 }

@@ -21,20 +21,21 @@ impl StoreCore {
     /// index. Regions for which this store holds no leader lease are skipped. The caller guarantees that no later write
     /// is visible at `ts`.
     pub(super) fn resolve(&mut self, now: Instant, ts: Timestamp, regions: &[(RegionId, Epoch)], out: &mut Outbox) {
-        let mut told = BTreeMap::<StoreId, Vec<wire::ResolvedRegion>>::new();
+        let mut by_store = BTreeMap::<StoreId, Vec<wire::ResolvedRegion>>::new();
         for (id, epoch) in regions {
             let Some(replica) = self.replicas.get(id) else { continue };
             let Some(index) = replica.resolves(now, *epoch) else { continue };
             out.resolved.push((*id, ResolvedTsMark { epoch: *epoch, ts, index }));
             let region = wire::ResolvedRegion { region_id: id.0, epoch: Some((*epoch).into()), index: index.0 };
             let others = replica.region().peers.iter().filter(|peer| peer.store != self.config.store);
-            others.for_each(|peer| told.entry(peer.store).or_default().push(region));
+            others.for_each(|peer| by_store.entry(peer.store).or_default().push(region));
         }
         let message = |(store, regions): (StoreId, &[wire::ResolvedRegion])| -> AddressedMessage {
             let resolved = wire::Resolved { ts: ts.0, regions: regions.to_vec() };
             (store, wire::RaftMessage { resolved: Some(resolved), ..wire::RaftMessage::default() })
         };
-        let parts = told.iter().flat_map(|(store, regions)| regions.chunks(REGIONS_AT_MOST).map(|part| (*store, part)));
+        let parts =
+            by_store.iter().flat_map(|(store, regions)| regions.chunks(REGIONS_AT_MOST).map(|part| (*store, part)));
         out.messages.extend(parts.map(message));
     }
 

@@ -56,15 +56,15 @@ impl InFlightWrites {
     }
 
     /// Registers a new write, and returns its sequence number.
-    pub(super) fn begin(&mut self, now: Instant, held: Vec<MessagesAfterPersist>, synced: bool) -> u64 {
+    pub(super) fn begin(&mut self, now: Instant, messages: Vec<MessagesAfterPersist>, synced: bool) -> u64 {
         self.last_sequence += 1;
-        self.open.push_back(InFlightWrite { sequence: self.last_sequence, held, synced, begun: now });
+        self.open.push_back(InFlightWrite { sequence: self.last_sequence, held: messages, synced, begun: now });
         self.last_sequence
     }
 
     /// Holds messages back until the most recent log write in flight has completed.
-    pub(super) fn hold(&mut self, held: Vec<MessagesAfterPersist>) {
-        self.open.back_mut().expect("something is held back by a write").held.extend(held);
+    pub(super) fn hold(&mut self, messages: Vec<MessagesAfterPersist>) {
+        self.open.back_mut().expect("something is held back by a write").held.extend(messages);
     }
 
     /// Completes the oldest write, if its number is at most `sequence`.
@@ -78,6 +78,6 @@ impl InFlightWrites {
 
     /// Drops a removed replica's messages that wait for a log write.
     pub(super) fn forget(&mut self, region: RegionId) {
-        self.open.iter_mut().for_each(|writing| writing.held.retain(|held| held.region != region));
+        self.open.iter_mut().for_each(|writing| writing.held.retain(|messages| messages.region != region));
     }
 }

@@ -69,8 +69,8 @@ impl HashTask {
     }
 
     /// Returns a result that says why the region was not hashed.
-    pub fn refuse(self, why: &str) -> HashedReplica {
-        self.with(Err(why.into()))
+    pub fn refuse(self, reason: &str) -> HashedReplica {
+        self.with(Err(reason.into()))
     }
 
     fn with(self, tree: Result<Arc<MerkleTree>, String>) -> HashedReplica {

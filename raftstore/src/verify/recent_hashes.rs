@@ -17,13 +17,13 @@ pub(crate) struct RecentHashes(Mutex<VecDeque<HashedReplica>>);
 
 impl RecentHashes {
     pub(crate) fn keep(&self, verified: HashedReplica) {
-        let mut kept = self.0.lock();
+        let mut hashes = self.0.lock();
         // Replace an earlier result of the same comparison, whose entry may be replayed after a restart.
-        kept.retain(|old| old.id != verified.id || old.region.id != verified.region.id);
-        if kept.len() == KEPT_AT_MOST {
-            kept.pop_front();
+        hashes.retain(|old| old.id != verified.id || old.region.id != verified.region.id);
+        if hashes.len() == KEPT_AT_MOST {
+            hashes.pop_front();
         }
-        kept.push_back(verified);
+        hashes.push_back(verified);
     }
 
     pub(crate) fn of(&self, region: RegionId, id: u64) -> Option<HashedReplica> {

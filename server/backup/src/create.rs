@@ -127,11 +127,11 @@ async fn borders(nodes: &Nodes, previous: Option<&Manifest>) -> anyhow::Result<B
     }
     let mut borders = BTreeSet::<Bytes>::new();
     loop {
-        let (known, page) = (borders.len(), nodes.regions(borders.last().map_or(&[], |last| last), 0).await?);
+        let (border_count, page) = (borders.len(), nodes.regions(borders.last().map_or(&[], |last| last), 0).await?);
         borders.extend(
             page.into_iter().filter_map(|status| Some(proto::Region::try_from(status.region?).ok()?.range.start)),
         );
-        if borders.len() == known {
+        if borders.len() == border_count {
             return Ok(borders);
         }
     }

@@ -85,8 +85,8 @@ pub async fn restore_database(
             .and_then(|response| response.step)
             .context("the node has ended the restore without an outcome")?
         {
-            ResponseStep::Wanted(wanted) => {
-                send_ranges(&mut requests, point, wanted.ranges.into_iter().map(KeyRange::from).collect()).await?;
+            ResponseStep::Wanted(request) => {
+                send_ranges(&mut requests, point, request.ranges.into_iter().map(KeyRange::from).collect()).await?;
             }
             ResponseStep::Outcome(outcome) => {
                 let warning = |role: &String| {

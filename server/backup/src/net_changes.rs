@@ -41,8 +41,8 @@ impl ChangeSorter {
     /// Adds a change. Fails if a temporary file cannot be written.
     pub(crate) fn push(&mut self, change: &LoggedChange) -> anyhow::Result<()> {
         let newest = match self.chunk.entry(change.key.to_vec()) {
-            Entry::Occupied(known) if known.get().0 >= change.commit_ts => return Ok(()),
-            Entry::Occupied(known) => known.into_mut(),
+            Entry::Occupied(entry) if entry.get().0 >= change.commit_ts => return Ok(()),
+            Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(new) => {
                 self.chunk_bytes += ENTRY_BYTES + change.key.len();
                 new.insert((0, Vec::new()))

@@ -23,10 +23,10 @@ pub(crate) async fn prune(storage: &Storage, horizon: Timestamp) -> anyhow::Resu
         }
     }
     let Some(oldest) = timeline::oldest_needed(&scheduled, horizon) else { return Ok(()) };
-    let (expired, kept): (Vec<u64>, Vec<u64>) =
+    let (expired, retained): (Vec<u64>, Vec<u64>) =
         ids.into_iter().partition(|id| *id < oldest.0 && scheduled.binary_search(&Timestamp(*id)).is_ok());
     let mut used = BTreeSet::new();
-    for id in kept {
+    for id in retained {
         used.extend(storage.manifest(id).await?.all_files().map(|file| file.path()));
     }
 

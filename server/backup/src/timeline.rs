@@ -42,9 +42,9 @@ pub(crate) fn reach(continuous: &[Span], backup: Timestamp) -> Option<Timestamp>
 }
 
 /// Chooses the fewest of the ascending `segments` that cover `wanted`.
-pub(crate) fn cover(segments: &[Span], wanted: Span) -> Result<Vec<Span>, CoverageError> {
-    let (mut chosen, mut reached, mut rest) = (Vec::new(), wanted.since, segments.iter().copied().peekable());
-    while reached < wanted.until {
+pub(crate) fn cover(segments: &[Span], span: Span) -> Result<Vec<Span>, CoverageError> {
+    let (mut chosen, mut reached, mut rest) = (Vec::new(), span.since, segments.iter().copied().peekable());
+    while reached < span.until {
         let begun = std::iter::from_fn(|| rest.next_if(|segment| segment.since <= reached));
         let Some(longest) = begun.filter(|segment| segment.until > reached).max_by_key(|segment| segment.until) else {
             return Err(match rest.peek() {
@@ -84,8 +84,8 @@ mod tests {
     #[test]
     fn the_backup_before_the_horizon_is_kept() {
         let backups = [10, 20, 30].map(Timestamp);
-        let kept = [5, 19, 20, 99].map(|horizon| oldest_needed(&backups, Timestamp(horizon)).unwrap().0);
-        assert_eq!(kept, [10, 10, 20, 30]);
+        let oldest = [5, 19, 20, 99].map(|horizon| oldest_needed(&backups, Timestamp(horizon)).unwrap().0);
+        assert_eq!(oldest, [10, 10, 20, 30]);
     }
 
     proptest! {

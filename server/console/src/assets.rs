@@ -34,8 +34,8 @@ const FILES: &[(&str, &str)] = files![
 
 /// Returns the static file that is served at the URL path `path`, if there is one.
 pub fn find(path: &str) -> Option<Asset> {
-    let wanted = if path == "/" { "index.html" } else { path.strip_prefix("/assets/")? };
-    let (name, text) = FILES.iter().find(|(name, _)| *name == wanted)?;
+    let file_name = if path == "/" { "index.html" } else { path.strip_prefix("/assets/")? };
+    let (name, text) = FILES.iter().find(|(name, _)| *name == file_name)?;
     let content_type = match name.rsplit('.').next() {
         Some("html") => "text/html; charset=utf-8",
         Some("css") => "text/css; charset=utf-8",

@@ -96,7 +96,7 @@ impl History {
     pub fn push(&mut self, store: u64, mut sample: Sample) {
         sample.latency_counts.truncate(LATENCY_BOUNDS + 1);
         let samples = self.0.entry(store).or_default();
-        samples.truncate(samples.partition_point(|known| known.at_ms < sample.at_ms));
+        samples.truncate(samples.partition_point(|stored_sample| stored_sample.at_ms < sample.at_ms));
         if samples.len() == SAMPLES_MAX {
             samples.pop_front();
         }

@@ -81,7 +81,7 @@ pub fn check_host(head: &RequestHead<'_>, advertised: &str) -> Result<(), &'stat
     let name = split_port(head.host).0;
     let bracketed = name.strip_prefix('[').and_then(|name| name.strip_suffix(']'));
     let is_address = name.parse::<Ipv4Addr>().is_ok() || bracketed.is_some_and(|name| name.parse::<Ipv6Addr>().is_ok());
-    let is_own = ["localhost", split_port(advertised).0].iter().any(|own| own.eq_ignore_ascii_case(name));
+    let is_own = ["localhost", split_port(advertised).0].iter().any(|host_name| host_name.eq_ignore_ascii_case(name));
     if head.tls || is_address || is_own {
         return Ok(());
     }
@@ -119,13 +119,13 @@ mod tests {
 
     #[test]
     fn api_requests_come_from_the_same_origin() {
-        let own = RequestHead { origin: Some("http://localhost:1"), ..at("localhost:1") };
-        assert_eq!(check_api_request(&own), Ok(()));
+        let same_origin = RequestHead { origin: Some("http://localhost:1"), ..at("localhost:1") };
+        assert_eq!(check_api_request(&same_origin), Ok(()));
         for origin in ["null", "http://localhost:2", "https://localhost:1", "http://other.example"] {
-            assert!(check_api_request(&RequestHead { origin: Some(origin), ..own }).is_err(), "{origin}");
+            assert!(check_api_request(&RequestHead { origin: Some(origin), ..same_origin }).is_err(), "{origin}");
         }
-        assert!(check_api_request(&RequestHead { fetch_site: Some("same-site"), ..own }).is_err());
-        assert!(check_api_request(&RequestHead { token: None, ..own }).is_err());
+        assert!(check_api_request(&RequestHead { fetch_site: Some("same-site"), ..same_origin }).is_err());
+        assert!(check_api_request(&RequestHead { token: None, ..same_origin }).is_err());
     }
 
     #[test]

@@ -80,8 +80,8 @@ impl Throttle {
 /// Returns how long a scan should pause before its next batch of rows, to leave the CPU to short statements. Returns
 /// `None` if this is not a background thread, or if the pause would be under a millisecond.
 pub fn pause(now: Instant) -> Option<Duration> {
-    let pause = PACE.with_borrow_mut(|known| {
-        let (file, pace) = known.as_mut()?;
+    let pause = PACE.with_borrow_mut(|pace| {
+        let (file, pace) = pace.as_mut()?;
         Some(pace.pause(now.0, SchedStats::read(file)?))
     });
     pause.filter(|pause| pause.as_millis() > 0)
@@ -111,8 +111,8 @@ pub fn bulk_runtime(stack_bytes: usize) -> std::io::Result<Handle> {
 /// Returns the runtime on which to spawn long-running work. Callers on the low-priority runtime stay there; all others
 /// get the bulk runtime. Returns `None` if [`bulk_runtime`] has not been called yet.
 pub fn runtime_for_bulk() -> Option<Handle> {
-    let own = PACE.with_borrow(Option::is_some).then(Handle::try_current).and_then(Result::ok);
-    own.or_else(|| BULK.get().map(|runtime| runtime.handle().clone()))
+    let runtime = PACE.with_borrow(Option::is_some).then(Handle::try_current).and_then(Result::ok);
+    runtime.or_else(|| BULK.get().map(|runtime| runtime.handle().clone()))
 }
 
 fn started(runtime: &OnceLock<Runtime>, name: &str, stack_bytes: usize, on_start: fn()) -> std::io::Result<Handle> {

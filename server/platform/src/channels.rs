@@ -92,15 +92,15 @@ impl Channels {
 
     /// Returns the shared connection to `address` (`host:port`). Fails only if the address is malformed.
     pub fn to(&self, address: &Arc<str>) -> Result<Channel, tonic::transport::Error> {
-        let mut known = self.known.lock();
-        if let Some(channel) = known.get(address) {
+        let mut channels = self.known.lock();
+        if let Some(channel) = channels.get(address) {
             return Ok(channel.clone());
         }
-        if known.len() >= ADDRESSES_MAX {
-            known.clear();
+        if channels.len() >= ADDRESSES_MAX {
+            channels.clear();
         }
         let channel = self.open(address, None)?;
-        known.insert(address.clone(), channel.clone());
+        channels.insert(address.clone(), channel.clone());
         Ok(channel)
     }
 }

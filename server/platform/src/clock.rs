@@ -98,8 +98,8 @@ impl Tasks {
         self.len() == 0
     }
     /// Spawns `task`. If it panics, only that task ends, and the panic is logged under the name `what`.
-    pub fn run(&self, what: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        self.tracker.spawn_on(caught(what, task), &self.runtime);
+    pub fn run(&self, description: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.tracker.spawn_on(caught(description, task), &self.runtime);
     }
     /// Cancels all present and future tasks of [`kv::Spawn::spawn_bulk`], and waits until they are gone.
     pub async fn end_bulk(&self) {
@@ -109,9 +109,9 @@ impl Tasks {
     }
 }
 
-async fn caught(what: &'static str, task: impl Future<Output = ()>) {
+async fn caught(description: &'static str, task: impl Future<Output = ()>) {
     if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
-        tracing::error!(task = what, panic = panic_message(&*panic), "a task panicked and was ended");
+        tracing::error!(task = description, panic = panic_message(&*panic), "a task panicked and was ended");
     }
 }
 

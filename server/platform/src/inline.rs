@@ -96,11 +96,11 @@ impl InlineTasks {
     pub fn inline<T>(&self, give_work: impl FnOnce() -> T) -> T {
         let _runtime = self.runtime.enter();
         self.signal.is_inline.store(true, SeqCst);
-        let given = give_work();
+        let work = give_work();
         self.poll();
         self.signal.is_inline.store(false, SeqCst);
         self.hand_over();
-        given
+        work
     }
 
     fn poll(&self) {
@@ -132,9 +132,9 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn work_is_done_on_the_giving_thread_and_no_wake_up_is_lost() {
         let tasks = Arc::new(InlineTasks::new(Handle::current()));
-        let ((give, mut given), (report, mut reports)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+        let ((give, mut work_queue), (report, mut reports)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
         tasks.executor().execute(Box::pin(async move {
-            while let Some(()) = given.recv().await {
+            while let Some(()) = work_queue.recv().await {
                 report.send(std::thread::current().id()).unwrap();
             }
         }));

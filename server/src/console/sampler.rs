@@ -122,8 +122,8 @@ pub(super) async fn collect(server: &Server) -> u64 {
     let due_ms = SystemClock.wall_ms().saturating_sub(SAMPLE_DELAY_MS) / SAMPLE_MS * SAMPLE_MS;
     if *collected_ms != due_ms {
         let snapshot = server.console.snapshots.lock().await.latest.clone();
-        let own = server.node.store().map(|store| store.0);
-        let others = snapshot.stores.iter().filter(|store| Some(store.id) != own && !store.is_unreachable());
+        let store_id = server.node.store().map(|store| store.0);
+        let others = snapshot.stores.iter().filter(|store| Some(store.id) != store_id && !store.is_unreachable());
         let calls: Vec<_> = others.map(|store| collect_from(server, store.id, store.address.as_str().into())).collect();
         stream::iter(calls).buffer_unordered(CONCURRENT_CALLS).count().await;
         *collected_ms = due_ms;

@@ -69,14 +69,14 @@ pub(super) async fn run(
     identity: &Identity,
     work: Work,
 ) -> Result<Vec<String>, ApiError> {
-    let own = match &work {
+    let settings = match &work {
         Work::Plan { search_path, .. } => vec![("plan_cache_mode", "force_generic_plan"), ("search_path", search_path)],
         Work::Connect | Work::Query(_) => vec![("search_path", "pg_catalog")],
     };
     let startup = Startup {
         user: identity.user.clone(),
         database: identity.database.clone(),
-        parameters: SETTINGS.into_iter().chain(own).map(|(name, value)| (name.into(), value.into())).collect(),
+        parameters: SETTINGS.into_iter().chain(settings).map(|(name, value)| (name.into(), value.into())).collect(),
         client_address: identity.address.to_string(),
         ..Startup::default()
     };

@@ -108,7 +108,11 @@ pub(super) async fn charts(State(server): State<Arc<Server>>, _: Viewer, uri: Ur
 pub(super) async fn replication(viewer: Viewer) -> Reply {
     let mut status = replication_status::fetch(viewer.sql_node.gateway()).await?;
     if !viewer.is_admin() {
-        status.subscriptions.iter_mut().flat_map(|own| &mut own.error).for_each(|error| *error = HIDDEN.to_owned());
+        status
+            .subscriptions
+            .iter_mut()
+            .flat_map(|subscription| &mut subscription.error)
+            .for_each(|error| *error = HIDDEN.to_owned());
     }
     json(&status)
 }

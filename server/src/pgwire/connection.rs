@@ -250,8 +250,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                 self.bind(bind).await?;
                 self.wire.say().message(BindComplete::new());
             }
-            PgWireFrontendMessage::Describe(what) if what.target_type == TARGET_TYPE_BYTE_STATEMENT => {
-                self.describe_statement(named(&what.name)).await?;
+            PgWireFrontendMessage::Describe(describe) if describe.target_type == TARGET_TYPE_BYTE_STATEMENT => {
+                self.describe_statement(named(&describe.name)).await?;
             }
             PgWireFrontendMessage::Describe(portal) => {
                 let fields = self.session.describe_portal(named(&portal.name)).await?;
@@ -261,10 +261,10 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             PgWireFrontendMessage::Execute(portal) => {
                 return self.execute(named(&portal.name), u32::try_from(portal.max_rows).unwrap_or(0)).await;
             }
-            PgWireFrontendMessage::Close(what) => {
-                match what.target_type {
-                    TARGET_TYPE_BYTE_STATEMENT => self.session.close_statement(named(&what.name)),
-                    _ => self.session.close_portal(named(&what.name)),
+            PgWireFrontendMessage::Close(close) => {
+                match close.target_type {
+                    TARGET_TYPE_BYTE_STATEMENT => self.session.close_statement(named(&close.name)),
+                    _ => self.session.close_portal(named(&close.name)),
                 }
                 self.wire.say().message(CloseComplete::new());
             }
@@ -441,7 +441,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             match self.decode(frame)? {
                 PgWireFrontendMessage::CopyData(piece) => self.session.copy_data(piece.data).await?,
                 PgWireFrontendMessage::CopyDone(_) => return Ok(self.session.copy_done().await?),
-                PgWireFrontendMessage::CopyFail(why) => return Ok(self.session.copy_fail(&why.message).await?),
+                PgWireFrontendMessage::CopyFail(reason) => return Ok(self.session.copy_fail(&reason.message).await?),
                 PgWireFrontendMessage::Terminate(_) => return Err(MessageError::Terminate),
                 // Ignore Flush and Sync. Clients send them before they learn that the statement was a COPY.
                 _ => {}

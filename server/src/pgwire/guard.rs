@@ -212,7 +212,7 @@ pub fn begins_with_execute(buffer: &[u8], portal: &str) -> Option<bool> {
         return Some(false);
     }
     let name = rest.get(HEADER_BYTES..)?;
-    let is_same = name.iter().zip(portal.bytes().chain([0])).all(|(found, wanted)| *found == wanted);
+    let is_same = name.iter().zip(portal.bytes().chain([0])).all(|(found, expected)| *found == expected);
     (!is_same || name.len() > portal.len()).then_some(is_same)
 }
 

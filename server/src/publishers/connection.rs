@@ -37,8 +37,8 @@ pub(super) struct ReplicationConnection {
     is_streaming: bool,
 }
 
-fn violation(why: impl std::fmt::Display) -> SqlError {
-    SqlError::new(SqlState::PROTOCOL_VIOLATION, format!("invalid message from the server: {why}"))
+fn violation(reason: impl std::fmt::Display) -> SqlError {
+    SqlError::new(SqlState::PROTOCOL_VIOLATION, format!("invalid message from the server: {reason}"))
 }
 
 /// Converts an ErrorResponse.

@@ -100,13 +100,13 @@ impl Candidate<'_> {
             }
             outcome => outcome?,
         };
-        let (wanted, why) = match self.config.get_target_session_attrs() {
+        let (expected, reason) = match self.config.get_target_session_attrs() {
             TargetSessionAttrs::ReadWrite => ("off", "session is read-only"),
             TargetSessionAttrs::ReadOnly => ("on", "session is not read-only"),
             _ => return Ok(connection),
         };
         let rows = connection.query("SHOW transaction_read_only").await?;
-        if rows.concat() == [Some(wanted.to_owned())] { Ok(connection) } else { Err(failure(why)) }
+        if rows.concat() == [Some(expected.to_owned())] { Ok(connection) } else { Err(failure(reason)) }
     }
 
     /// Opens the socket, with TLS if `tls` is given and the server agrees. Returns it with the hash of the server's
@@ -129,7 +129,8 @@ impl Candidate<'_> {
         socket.set_nodelay(true).map_err(failure)?;
         if self.config.get_keepalives() {
             let idle = self.config.get_keepalives_idle().min(KEEPALIVE.0);
-            let interval = self.config.get_keepalives_interval().map_or(KEEPALIVE.1, |own| own.min(KEEPALIVE.1));
+            let interval =
+                self.config.get_keepalives_interval().map_or(KEEPALIVE.1, |interval| interval.min(KEEPALIVE.1));
             sockopt::set_socket_keepalive(&socket, true).map_err(failure)?;
             sockopt::set_tcp_keepidle(&socket, idle).map_err(failure)?;
             sockopt::set_tcp_keepintvl(&socket, interval).map_err(failure)?;

@@ -15,8 +15,8 @@ use tools::postgres_client::ConnectionString;
 pub struct Publishers;
 
 /// Returns error 08006, for a connection that cannot be made or is lost.
-fn failure(why: impl std::fmt::Display) -> SqlError {
-    SqlError::new(SqlState::CONNECTION_FAILURE, format!("{why:#}"))
+fn failure(reason: impl std::fmt::Display) -> SqlError {
+    SqlError::new(SqlState::CONNECTION_FAILURE, format!("{reason:#}"))
 }
 
 #[async_trait]

@@ -141,8 +141,9 @@ impl BatchCalls {
             static HASH: usize = BuildHasherDefault::<DefaultHasher>::default().hash_one(std::thread::current().id()) as usize;
         }
         let lane = HASH.with(|hash| hash % self.lanes);
-        let open =
-            |known: &Option<Arc<BatchStream>>| known.clone().filter(|stream| !stream.calls.state.lock().is_closed);
+        let open = |known_stream: &Option<Arc<BatchStream>>| {
+            known_stream.clone().filter(|stream| !stream.calls.state.lock().is_closed)
+        };
         if let Some(stream) = self.streams.read().get(address).and_then(|lanes| open(&lanes[lane])) {
             return Ok(stream);
         }
@@ -156,10 +157,10 @@ impl BatchCalls {
             (Arc::<StreamCalls>::default(), Arc::new(InlineTasks::new(self.tasks.runtime().clone())));
         let channel = self.channels.open_on(address, connection.executor());
         let channel = channel.map_err(|error| CallError::Unreachable(format!("{address}: {error}")))?;
-        let (own, address, (closing, closed)) = (calls.clone(), address.to_owned(), oneshot::channel::<()>());
+        let (task_calls, address, (closing, closed)) = (calls.clone(), address.to_owned(), oneshot::channel::<()>());
         connection.executor().execute(Box::pin(async move {
-            let Err(status) = own.exchange(channel).await;
-            own.close(&call_error(&address, &status));
+            let Err(status) = task_calls.exchange(channel).await;
+            task_calls.close(&call_error(&address, &status));
             drop(closing);
         }));
         let (polled, woken) = (connection.clone(), calls.clone());
@@ -182,9 +183,9 @@ impl StreamCalls {
     /// Opens the gRPC stream, sends the queued requests, and passes each response to its caller, until the stream
     /// fails.
     async fn exchange(self: &Arc<Self>, channel: Channel) -> Result<std::convert::Infallible, Status> {
-        let (client, own) = (KvClient::new(channel), self.clone());
+        let (client, task_self) = (KvClient::new(channel), self.clone());
         let mut client = client.max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let requests = futures::stream::poll_fn(move |context| own.poll_batch(context));
+        let requests = futures::stream::poll_fn(move |context| task_self.poll_batch(context));
         let mut responses = client.batch_call(requests).await?.into_inner();
         while let Some(KvResponseBatch { ids, responses }) = responses.message().await? {
             for (id, response) in ids.into_iter().zip(responses) {

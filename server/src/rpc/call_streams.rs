@@ -159,8 +159,9 @@ mod tests {
     async fn teller() -> (Channel, UnboundedReceiver<&'static str>) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let channel = Channels::default().open(&listener.local_addr().unwrap().to_string(), None).unwrap();
-        let (told, events) = unbounded_channel();
-        let server = tonic::transport::Server::builder().add_service(KvServer::new(ReportingService(Arc::new(told))));
+        let (event_sender, events) = unbounded_channel();
+        let server =
+            tonic::transport::Server::builder().add_service(KvServer::new(ReportingService(Arc::new(event_sender))));
         let serving = server.serve_with_incoming(TcpListenerStream::new(listener));
         Tasks::default().run("server", async { serving.await.unwrap() });
         (channel, events)

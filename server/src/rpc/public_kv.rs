@@ -59,8 +59,10 @@ impl Services {
     fn authorize<T>(&self, request: &Request<T>, namespace: &str, needed: &[Privilege]) -> Result<(), Status> {
         // Fail if the node has not joined its cluster yet, because the privileges depend on the cluster version.
         self.public_kv()?;
-        let held = self.privileges(request, namespace)?;
-        for (privilege, is_held, name) in [(Select, held.select, "SELECT"), (Update, held.update, "UPDATE")] {
+        let held_privileges = self.privileges(request, namespace)?;
+        for (privilege, is_held, name) in
+            [(Select, held_privileges.select, "SELECT"), (Update, held_privileges.update, "UPDATE")]
+        {
             if needed.contains(&privilege) && !is_held {
                 return Err(Status::permission_denied(format!(
                     "permission denied (42501) for namespace {namespace:?}: the certificate's name must be a role that \
@@ -96,8 +98,8 @@ fn patience(metadata: &MetadataMap) -> Result<Duration, Status> {
             _ => return None,
         })
     });
-    let asked = parsed.ok_or_else(|| Status::invalid_argument("grpc-timeout is not digits and a unit"))?;
-    Ok(asked.min(LONGEST_CALL))
+    let requested_timeout = parsed.ok_or_else(|| Status::invalid_argument("grpc-timeout is not digits and a unit"))?;
+    Ok(requested_timeout.min(LONGEST_CALL))
 }
 
 /// Runs `call` with the timeout `patience`. If it is still running just before that time is up, it fails with
@@ -156,25 +158,25 @@ fn pairs(rows: Vec<(Bytes, Bytes)>) -> Vec<KeyValue> {
 impl PublicKv for Services {
     async fn create_namespace(&self, request: Request<CreateNamespaceRequest>) -> Answer<CreateNamespaceResponse> {
         let patience = patience(request.metadata())?;
-        let asked = request.get_ref().namespace.clone().unwrap_or_default();
-        self.authorize(&request, &asked.name, &[Update])?;
-        let mode = match asked.mode() {
+        let namespace = request.get_ref().namespace.clone().unwrap_or_default();
+        self.authorize(&request, &namespace.name, &[Update])?;
+        let mode = match namespace.mode() {
             NamespaceMode::Strong => Mode::Strong,
             NamespaceMode::Eventual => Mode::Eventual,
             NamespaceMode::Unspecified => {
                 return Err(Status::invalid_argument("which mode? NAMESPACE_MODE_STRONG or NAMESPACE_MODE_EVENTUAL"));
             }
         };
-        let made = within(patience, self.public_kv()?.create(&asked.name, mode)).await?;
-        Ok(Response::new(CreateNamespaceResponse { namespace: Some(to_wire(made)) }))
+        let created = within(patience, self.public_kv()?.create(&namespace.name, mode)).await?;
+        Ok(Response::new(CreateNamespaceResponse { namespace: Some(to_wire(created)) }))
     }
 
     async fn list_namespaces(&self, request: Request<ListNamespacesRequest>) -> Answer<ListNamespacesResponse> {
         let found = within(patience(request.metadata())?, self.public_kv()?.list()).await?;
         let mut namespaces = Vec::new();
         for namespace in found {
-            let held = self.privileges(&request, &namespace.name)?;
-            namespaces.extend((held.select || held.update).then(|| to_wire(namespace)));
+            let held_privileges = self.privileges(&request, &namespace.name)?;
+            namespaces.extend((held_privileges.select || held_privileges.update).then(|| to_wire(namespace)));
         }
         Ok(Response::new(ListNamespacesResponse { namespaces }))
     }

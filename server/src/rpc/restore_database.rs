@@ -43,8 +43,8 @@ impl RemoteBackup {
     }
 
     /// Asks for the ranges `wanted`, if there are any. Returns the next records, or `None` at the end of the ranges.
-    async fn next_records(&mut self, wanted: Option<Vec<KeyRange>>) -> SqlResult<Option<Records>> {
-        if let Some(ranges) = wanted {
+    async fn next_records(&mut self, wanted_ranges: Option<Vec<KeyRange>>) -> SqlResult<Option<Records>> {
+        if let Some(ranges) = wanted_ranges {
             let step = Some(Step::Wanted(Wanted { ranges: ranges.iter().map(Into::into).collect() }));
             self.responses.send(Ok(RestoreDatabaseResponse { step })).await.map_err(|_| disconnected())?;
         }
@@ -61,8 +61,8 @@ impl RemoteBackup {
 
 impl RecordSource for RemoteBackup {
     fn read(&mut self, ranges: Vec<KeyRange>) -> BoxStream<'_, SqlResult<Records>> {
-        stream::try_unfold((self, Some(ranges)), |(backup, wanted)| async move {
-            let records = backup.next_records(wanted).await;
+        stream::try_unfold((self, Some(ranges)), |(backup, requests)| async move {
+            let records = backup.next_records(requests).await;
             records.map(|records| records.map(|records| (records, (backup, None))))
         })
         .boxed()

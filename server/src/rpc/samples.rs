@@ -8,7 +8,7 @@ use super::services::{Answer, Services};
 #[async_trait]
 impl Samples for Services {
     async fn list(&self, request: Request<ListSamplesRequest>) -> Answer<ListSamplesResponse> {
-        let own = self.node.store().map(|store| self.console.samples_after(store.0, request.get_ref().after_ms));
-        Ok(Response::new(ListSamplesResponse { samples: own.unwrap_or_default() }))
+        let samples = self.node.store().map(|store| self.console.samples_after(store.0, request.get_ref().after_ms));
+        Ok(Response::new(ListSamplesResponse { samples: samples.unwrap_or_default() }))
     }
 }

@@ -200,8 +200,8 @@ mod tests {
         from.engine.write(WriteBatch { ops: vec![WriteOp::Put(Cf::Data, "k".into(), value.into())] }).unwrap();
         let id = SnapshotId { region: RegionId(1), number };
         from.driver.run(SnapshotTask::Make(id)).unwrap();
-        let made = from.handle.take_events().pop();
-        let Some(Event::SnapshotMade(_, Ok(mut content))) = made else { panic!("not made: {made:?}") };
+        let event = from.handle.take_events().pop();
+        let Some(Event::SnapshotMade(_, Ok(mut content))) = event else { panic!("not made: {event:?}") };
         content.position.index = index.into();
         let message = content.message(PeerId(1), PeerId(2), 9.into());
         let task = SendTask { id, to: StoreId(2), peer: PeerId(2), message };

@@ -98,10 +98,10 @@ async fn others_do_not_see_the_password() {
     let port = Port::open().await;
     let mut session = port.session().await;
     say(&mut session, &["SELECT 1; ALTER ROLE postgres PASSWORD 'charcoal'"]).await;
-    let asked = GatewayRequest { body: Some(Body::ListSessions(ListSessionsRequest {})) };
-    let known = port.sql_listener.gateway().expect("it has started").call(asked).await;
-    let shown: Vec<&[u8]> = known.sessions.iter().map(|session| &session.query[..]).collect();
-    assert_eq!(shown, [b"SELECT 1; ALTER ROLE postgres PASSWORD"]);
+    let request = GatewayRequest { body: Some(Body::ListSessions(ListSessionsRequest {})) };
+    let response = port.sql_listener.gateway().expect("it has started").call(request).await;
+    let queries: Vec<&[u8]> = response.sessions.iter().map(|session| &session.query[..]).collect();
+    assert_eq!(queries, [b"SELECT 1; ALTER ROLE postgres PASSWORD"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

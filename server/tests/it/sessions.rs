@@ -14,7 +14,7 @@ async fn encryption_is_declined_and_the_session_goes_on() {
     }
     client.startup(&[("user", "postgres"), ("database", "postgres")]).await;
     let greeting = client.until_ready().await;
-    let told: Vec<String> = greeting.iter().filter(|m| m.kind == 'S').map(|m| text(&m.body)).collect();
+    let parameters: Vec<String> = greeting.iter().filter(|m| m.kind == 'S').map(|m| text(&m.body)).collect();
     for needed in [
         "server_version=15",
         "client_encoding=UTF8",
@@ -23,7 +23,7 @@ async fn encryption_is_declined_and_the_session_goes_on() {
         "TimeZone=",
         "DateStyle=",
     ] {
-        assert!(told.iter().any(|t| t.starts_with(needed)), "{needed} in {told:?}");
+        assert!(parameters.iter().any(|t| t.starts_with(needed)), "{needed} in {parameters:?}");
     }
 }
 
@@ -120,8 +120,8 @@ async fn a_statement_whose_client_has_left_gives_its_locks_up() {
     other.run("ALTER SYSTEM SET client_connection_check_interval = 50").await;
     let mut leaver = port.session().await;
     leaver.run("SET tcp_keepalives_idle = '2min'; SET tcp_keepalives_count = 0; BEGIN; DELETE FROM t").await;
-    for (name, shown) in [("tcp_keepalives_idle", "120"), ("tcp_keepalives_count", "3")] {
-        assert_eq!(leaver.rows(&format!("SHOW {name}")).await, [[Some(shown.to_owned())]]);
+    for (name, expected) in [("tcp_keepalives_idle", "120"), ("tcp_keepalives_count", "3")] {
+        assert_eq!(leaver.rows(&format!("SHOW {name}")).await, [[Some(expected.to_owned())]]);
     }
     leaver.send(&query("SELECT pg_sleep(3600)")).await;
     drop(leaver);

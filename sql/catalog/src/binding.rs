@@ -119,7 +119,7 @@ impl CatalogSnapshot {
         session_snapshot: &SessionSnapshot,
     ) -> SqlResult<String> {
         let (mut catalog, mut bare) = (self.clone(), table.without_expressions());
-        bare.family = self.by_id(table.id).map(|known| known.family.clone()).unwrap_or_default();
+        bare.family = self.by_id(table.id).map(|current| current.family.clone()).unwrap_or_default();
         catalog.put(Arc::new(bare));
         let names = analyzer_catalog::for_text(text, table.id, &catalog)?;
         Ok(names.bind_text(Some(table.id), text, session_snapshot, &names)?)
@@ -142,8 +142,9 @@ impl CatalogSnapshot {
     /// `pg_object_17`. This replaces it with the real schema, or with nothing if the real schema is on the search path.
     pub fn without_aliases(&self, text: &str) -> String {
         pg::aliases::remove(text, |id| {
-            let hidden = self.object(id).filter(|own| self.searched().schemas().all(|schema| schema != own.schema));
-            hidden.map_or_else(String::new, |own| format!("{}.", quoted(&own.schema)))
+            let hidden =
+                self.object(id).filter(|object| self.searched().schemas().all(|schema| schema != object.schema));
+            hidden.map_or_else(String::new, |object| format!("{}.", quoted(&object.schema)))
         })
     }
 
@@ -151,7 +152,7 @@ impl CatalogSnapshot {
     /// [`Self::upgrade`] has to rewrite them.
     pub fn has_unbound(&self) -> bool {
         self.tables().any(|table| table.family.is_unbound)
-            || self.objects().any(|own| !own.is_bound && own.is_bindable())
+            || self.objects().any(|object| !object.is_bound && object.is_bindable())
     }
 
     /// Returns the catalog changes that upgrade definitions stored by older FlareDB versions. The names in those
@@ -168,12 +169,12 @@ impl CatalogSnapshot {
         crate::user_types::learn(self);
         tables.iter().for_each(|table| catalog.put(Arc::new(table.without_expressions())));
         for old in tables {
-            let own =
+            let table_changes =
                 CatalogChanges { put: vec![Arc::new(catalog.upgraded_table(old, now))], ..CatalogChanges::default() };
-            match own.check(self) {
+            match table_changes.check(self) {
                 Ok(()) => {
                     changes.expected.insert(old.id, old.version);
-                    changes.put.extend(own.put);
+                    changes.put.extend(table_changes.put);
                 }
                 Err(error) => tracing::error!(table = old.name, %error, "a stored table cannot be bound"),
             }
@@ -181,11 +182,11 @@ impl CatalogSnapshot {
         changes.put.iter().for_each(|table| catalog.put(Arc::clone(table)));
         for old in objects {
             match catalog.upgraded_object(old, now) {
-                Ok(own) => {
-                    catalog = own.applied_to(&catalog);
+                Ok(upgraded) => {
+                    catalog = upgraded.applied_to(&catalog);
                     changes.expected.insert(old.id, old.version);
-                    changes.namesakes.extend(own.namesakes);
-                    changes.put_objects.extend(own.put_objects);
+                    changes.namesakes.extend(upgraded.namesakes);
+                    changes.put_objects.extend(upgraded.put_objects);
                 }
                 Err(error) => tracing::error!(name = old.name, %error, "a stored object cannot be bound"),
             }

@@ -59,8 +59,8 @@ pub struct CatalogChanges {
     pub base_tables: BTreeMap<u32, Table>,
 }
 
-fn conflict(what: &str) -> SqlError {
-    SqlError::serialization(format!("Another session changed {what} at the same time."))
+fn conflict(description: &str) -> SqlError {
+    SqlError::serialization(format!("Another session changed {description} at the same time."))
 }
 
 impl CatalogChanges {
@@ -103,7 +103,10 @@ impl CatalogChanges {
             (Feature::NamespaceGrants, roles.is_some_and(|roles| !roles.namespace_grants.is_empty())),
             (Feature::ExtendedObjects, self.put_objects.iter().any(is_extended)),
             (Feature::ExtendedObjects, roles.is_some_and(|roles| roles.iter().any(|role| role.has_md5_password()))),
-            (Feature::LogicalReplication, self.put_objects.iter().any(|own| own.kind == ObjectKind::Subscription)),
+            (
+                Feature::LogicalReplication,
+                self.put_objects.iter().any(|candidate| candidate.kind == ObjectKind::Subscription),
+            ),
             (Feature::Collations, self.uses_collations()),
             (Feature::ExtendedObjects, self.has_rule_properties()),
         ];
@@ -217,7 +220,9 @@ impl CatalogChanges {
     /// of its row type. `merged` is `newest` with the changes.
     fn check_row_types(&self, newest: &CatalogSnapshot, merged: &CatalogSnapshot) -> SqlResult<()> {
         let columns = |catalog: &CatalogSnapshot, id: u32| {
-            catalog.by_id(id).map(|table| Vec::from_iter(table.visible().map(|(_, own)| (own.id, own.column_type))))
+            catalog
+                .by_id(id)
+                .map(|table| Vec::from_iter(table.visible().map(|(_, column)| (column.id, column.column_type))))
         };
         let changed = self.put.iter().chain(&self.dropped).map(|table| table.id);
         let reshaped = BTreeSet::from_iter(
@@ -226,7 +231,7 @@ impl CatalogChanges {
         let is_stale = |user: &&Table| {
             let mut types = user.columns.iter().map(|column| column.column_type.pg_type.oid());
             types.any(|oid| !newest.parts_of_type(oid).is_disjoint(&reshaped))
-                && self.put.iter().all(|own| own.id != user.id)
+                && self.put.iter().all(|candidate| candidate.id != user.id)
         };
         let user = if reshaped.is_empty() { None } else { merged.tables().find(is_stale) };
         user.map_or(Ok(()), |user| Err(conflict(&format!("the table \"{}\"", user.name))))

@@ -22,11 +22,11 @@ impl ColumnType {
     /// Returns true if keys of this type can be stored in the order of a collation. Other types that have collations,
     /// such as arrays of text, are stored in byte order.
     pub fn has_collated_keys(self) -> bool {
-        let of = self.pg_type.oid();
+        let type_oid = self.pg_type.oid();
         let is_text_domain = || {
             matches!(self.pg_type.below_domains(), PgType::Text | PgType::Varchar | PgType::Name)
-                && !pg::types::is_of_extension(of)
-                && !pg::operators::ignores_case(of)
+                && !pg::types::is_of_extension(type_oid)
+                && !pg::operators::ignores_case(type_oid)
         };
         self.pg_type.is_text() || is_text_domain()
     }
@@ -78,14 +78,16 @@ impl TableDescriptor {
     /// Returns true if the table has something that FlareDB versions without collations would misread.
     pub fn uses_collations(&self) -> bool {
         let is_new = |oid: u32| !matches!(oid, oids::C_COLLATION | oids::POSIX_COLLATION | oids::UCS_BASIC_COLLATION);
-        self.columns.iter().any(|own| own.collator.is_some() || self.declared_collation(own).is_some_and(is_new))
+        self.columns
+            .iter()
+            .any(|column| column.collator.is_some() || self.declared_collation(column).is_some_and(is_new))
             || self.expressions().any(names_locale)
     }
 
     /// Returns true if a unique key may have a nondeterministic collation. A stored key then lacks its texts, so a
     /// duplicate must be reported while its row is at hand, rather than at the commit.
     pub fn has_opaque_unique_keys(&self) -> bool {
-        let merges = |at: usize| self.columns[at].collator.is_some_and(|own| !own.is_deterministic());
+        let merges = |at: usize| self.columns[at].collator.is_some_and(|collator| !collator.is_deterministic());
         let unique = self.indexes.iter().filter(|index| index.unique).flat_map(|index| index.positions());
         unique.chain(self.key.iter().copied()).any(merges)
     }

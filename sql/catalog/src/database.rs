@@ -57,7 +57,7 @@ fn fixed() -> [Database; 3] {
 impl Database {
     /// Returns true for a built-in database, which can be neither dropped nor renamed.
     pub fn is_fixed(&self) -> bool {
-        fixed().iter().any(|known| known.id == self.id)
+        fixed().iter().any(|candidate| candidate.id == self.id)
     }
 }
 
@@ -108,20 +108,20 @@ impl CatalogSnapshot {
     /// Looks up a database by name. Fails with 3D000 if it does not exist.
     pub fn database(&self, name: &str) -> SqlResult<Database> {
         let missing = || SqlError::new(SqlState::INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"));
-        self.databases().find(|known| known.name == *name).ok_or_else(missing)
+        self.databases().find(|database| database.name == *name).ok_or_else(missing)
     }
 
     /// All databases.
     pub fn databases(&self) -> impl Iterator<Item = Database> {
-        let has = |object: &ObjectDescriptor, mark: &str| object.others.iter().any(|own| own == mark);
-        let made = self.of_kind(ObjectKind::Database).map(move |object| Database {
+        let has = |object: &ObjectDescriptor, mark: &str| object.others.iter().any(|candidate| candidate == mark);
+        let created = self.of_kind(ObjectKind::Database).map(move |object| Database {
             id: object.id,
             name: object.name.clone(),
             is_template: has(object, IS_TEMPLATE),
             connects: true,
             advisory_namespace: if has(object, OWN_ADVISORY_LOCKS) { object.id } else { FIRST },
         });
-        fixed().into_iter().chain(made)
+        fixed().into_iter().chain(created)
     }
 
     /// Extracts the catalog of one database from this cluster-wide catalog.
@@ -139,10 +139,12 @@ impl CatalogSnapshot {
     pub(super) fn update_of_database(&self, mut catalog: CatalogSnapshot, records: &[Record]) -> CatalogSnapshot {
         let database = catalog.searched().database;
         let seen = |record: &Record| match record {
-            Record::Object(known) if known.kind == ObjectKind::Database => Some(record.clone()),
-            Record::Object(known) => Some(Record::Object(object(known, own(database, &known.schema)?))),
-            Record::Table(known) => Some(Record::Table(table(known, own(database, &known.schema)?))),
-            Record::Sequence(known) => Some(Record::Sequence(sequence(known, own(database, &known.schema)?))),
+            Record::Object(descriptor) if descriptor.kind == ObjectKind::Database => Some(record.clone()),
+            Record::Object(descriptor) => Some(Record::Object(object(descriptor, own(database, &descriptor.schema)?))),
+            Record::Table(descriptor) => Some(Record::Table(table(descriptor, own(database, &descriptor.schema)?))),
+            Record::Sequence(descriptor) => {
+                Some(Record::Sequence(sequence(descriptor, own(database, &descriptor.schema)?)))
+            }
             Record::Dropped(_) => Some(record.clone()),
             Record::Roles(_) | Record::Protection(..) => None,
         };
@@ -160,12 +162,15 @@ impl CatalogChanges {
         }
         let named = |schema: &str| stored(database, schema);
         let mut changes = self.clone();
-        for known in changes.put.iter_mut().chain(&mut changes.dropped).chain(changes.base_tables.values_mut()) {
-            *known = table(known, &named(&known.schema));
+        for descriptor in changes.put.iter_mut().chain(&mut changes.dropped).chain(changes.base_tables.values_mut()) {
+            *descriptor = table(descriptor, &named(&descriptor.schema));
         }
-        changes.put_sequences.iter_mut().for_each(|known| *known = sequence(known, &named(&known.schema)));
-        let own = changes.put_objects.iter_mut().filter(|object| object.kind != ObjectKind::Database);
-        own.for_each(|known| *known = object(known, &named(&known.schema)));
+        changes
+            .put_sequences
+            .iter_mut()
+            .for_each(|descriptor| *descriptor = sequence(descriptor, &named(&descriptor.schema)));
+        let objects = changes.put_objects.iter_mut().filter(|object| object.kind != ObjectKind::Database);
+        objects.for_each(|descriptor| *descriptor = object(descriptor, &named(&descriptor.schema)));
 
         Cow::Owned(changes)
     }
@@ -186,8 +191,8 @@ mod tests {
         let all = CatalogSnapshot::new(1, [changes(100).put, changes(101).stored(7).put.clone()].concat());
 
         let of = |database| {
-            let own = all.of_database(database);
-            own.tables().map(|table| (table.id, table.schema.clone())).collect::<Vec<_>>()
+            let database_catalog = all.of_database(database);
+            database_catalog.tables().map(|table| (table.id, table.schema.clone())).collect::<Vec<_>>()
         };
         assert_eq!((of(FIRST), of(7), of(8)), (vec![(100, "public".into())], vec![(101, "public".into())], Vec::new()));
     }

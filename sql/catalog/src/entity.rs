@@ -76,7 +76,9 @@ impl TableDescriptor {
 
     /// The address of the constraint with a name.
     pub fn constraint_address(&self, name: &str) -> Option<Address> {
-        oids::constraints(self).find(|(_, known)| *known == name).map(|(oid, _)| Address::new(PG_CONSTRAINT, oid))
+        oids::constraints(self)
+            .find(|(_, candidate)| *candidate == name)
+            .map(|(oid, _)| Address::new(PG_CONSTRAINT, oid))
     }
 }
 
@@ -103,7 +105,7 @@ impl CatalogSnapshot {
             return Some(if class == PG_NAMESPACE { Entity::Schema(&object.name) } else { Entity::Object(object) });
         }
         let position = |table: &Table, id: u32| table.columns.iter().position(|column| column.id == id);
-        let is_it = |(own, _): &(u32, &String)| *own == oid;
+        let is_it = |(candidate, _): &(u32, &String)| *candidate == oid;
         match (class, self.table_with(oid)) {
             (PG_NAMESPACE, _) if oid == oids::PUBLIC_NAMESPACE => Some(Entity::Schema(PUBLIC_SCHEMA)),
             (PG_ATTRDEF, _) => {
@@ -112,11 +114,11 @@ impl CatalogSnapshot {
             }
             (PG_POLICY, _) => self
                 .policies()
-                .find(|(_, own)| Some(own.id) == id_of(oid))
-                .map(|(table, own)| Entity::Policy(table, own)),
+                .find(|(_, policy)| Some(policy.id) == id_of(oid))
+                .map(|(table, policy)| Entity::Policy(table, policy)),
             (PG_TYPE, Some(table)) => Some(Entity::RowType(table)),
-            (PG_CONSTRAINT, Some(_)) if let Some(own) = self.partition_constraint_with(oid) => {
-                Some(Entity::Constraint(own.child, own.name))
+            (PG_CONSTRAINT, Some(_)) if let Some(constraint) = self.partition_constraint_with(oid) => {
+                Some(Entity::Constraint(constraint.child, constraint.name))
             }
             (PG_CONSTRAINT, Some(table)) => Some(Entity::Constraint(table, oids::constraints(table).find(is_it)?.1)),
             (PG_CLASS, Some(table)) if column != 0 => Some(Entity::Column(table, position(table, column)?)),
@@ -147,12 +149,17 @@ impl CatalogSnapshot {
     /// The ids of the tables, sequences and objects in a schema.
     pub fn members_of(&self, schema: &str) -> Vec<u32> {
         let is_member = |object: &&Object| {
-            object.schema == schema && Securable::object(object).is_some_and(|own| own.class != Class::Schema)
+            object.schema == schema
+                && Securable::object(object).is_some_and(|securable| securable.class != Class::Schema)
         };
         (self.tables().filter(|table| table.schema == schema).map(|table| table.id))
             .chain(self.sequences().filter(|sequence| sequence.schema == schema).map(|sequence| sequence.id))
             .chain(self.objects().filter(is_member).map(|object| object.id))
-            .chain(self.of_kind(ObjectKind::PublishedSchema).filter(|own| own.schema == schema).map(|own| own.id))
+            .chain(
+                self.of_kind(ObjectKind::PublishedSchema)
+                    .filter(|candidate| candidate.schema == schema)
+                    .map(|member| member.id),
+            )
             .collect()
     }
 
@@ -175,8 +182,8 @@ impl CatalogSnapshot {
         match (object.class, self.table_with(object.oid), object_of(object.oid)) {
             (Class::Schema, ..) => Ok(vec![Address::new(PG_NAMESPACE, object.oid)]),
             (Class::Index, Some(table), _) => {
-                let own = oids::indexes(table).filter(|(_, name)| **name == object.name);
-                Ok(own.map(|(oid, _)| Address::relation(oid)).collect())
+                let indexes = oids::indexes(table).filter(|(_, name)| **name == object.name);
+                Ok(indexes.map(|(oid, _)| Address::relation(oid)).collect())
             }
             (.., Some(id)) => self.addresses(id),
             _ => Ok(vec![Address::relation(object.oid)]),
@@ -237,7 +244,9 @@ impl CatalogSnapshot {
             Some(Entity::Index(table, name)) => format!("index {}", self.shown_relation(&table.schema, name)),
             Some(Entity::Constraint(table, name)) => format!("constraint {name} on {}", whole(table)),
             Some(Entity::Policy(table, policy)) => format!("policy {} on {}", policy.name, whole(table)),
-            Some(Entity::Sequence(own)) => format!("sequence {}", self.shown_relation(&own.schema, &own.name)),
+            Some(Entity::Sequence(sequence)) => {
+                format!("sequence {}", self.shown_relation(&sequence.schema, &sequence.name))
+            }
             Some(Entity::Object(object)) => self.described_object(object, address),
         }
     }
@@ -257,7 +266,8 @@ impl CatalogSnapshot {
             (ObjectKind::Publication, _) => format!("publication {}", object.name),
             (ObjectKind::PublishedTable | ObjectKind::PublishedSchema, _) => {
                 let table = object.tables.first().map(|id| self.described(Address::relation(oids::of(*id))));
-                let publication = object.objects.first().and_then(|id| self.object(*id)).map_or("", |own| &own.name);
+                let publication =
+                    object.objects.first().and_then(|id| self.object(*id)).map_or("", |object| &object.name);
                 let member = table.unwrap_or_else(|| format!("schema {}", object.schema));
                 format!("publication of {member} in publication {publication}")
             }
@@ -267,9 +277,9 @@ impl CatalogSnapshot {
             }
             _ => {
                 let schemas = Vec::from_iter(self.searched().schemas().map(str::to_owned));
-                let shown =
+                let description =
                     analyzer_catalog::about(object.id, self).ok().and_then(|names| names.described(address, &schemas));
-                shown.unwrap_or_else(|| format!("object {}", object.name))
+                description.unwrap_or_else(|| format!("object {}", object.name))
             }
         }
     }

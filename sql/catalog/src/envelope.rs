@@ -15,8 +15,8 @@ pub fn versioned(record: &impl Message) -> Bytes {
     out.freeze()
 }
 
-pub(super) fn corrupt(why: impl Into<String>) -> SqlError {
-    SqlError::new(SqlState::DATA_CORRUPTED, format!("a descriptor does not decode: {}", why.into()))
+pub(super) fn corrupt(reason: impl Into<String>) -> SqlError {
+    SqlError::new(SqlState::DATA_CORRUPTED, format!("a descriptor does not decode: {}", reason.into()))
 }
 
 /// Decodes a stored catalog record. Fails with XX001 if it is corrupt or has another format version.

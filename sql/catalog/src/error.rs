@@ -206,12 +206,12 @@ impl fmt::Debug for SqlState {
 pub fn sqlstate(code: &str) -> SqlState {
     static CODES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
     let mut codes = CODES.lock();
-    if let Some(known) = codes.get(code) {
-        return SqlState(known);
+    if let Some(interned) = codes.get(code) {
+        return SqlState(interned);
     }
-    let kept: &'static str = code.to_owned().leak();
-    codes.insert(kept);
-    SqlState(kept)
+    let leaked: &'static str = code.to_owned().leak();
+    codes.insert(leaked);
+    SqlState(leaked)
 }
 
 /// The severity of an error or notice that is sent to the client.
@@ -412,8 +412,8 @@ impl SqlError {
         Self::new(SqlState::DIVISION_BY_ZERO, "division by zero")
     }
     /// Builds PostgreSQL's "incorrect binary data format" error (22P03).
-    pub fn invalid_binary(what: &str) -> Self {
-        Self::new(SqlState::INVALID_BINARY_REPRESENTATION, format!("incorrect binary data format in {what}"))
+    pub fn invalid_binary(description: &str) -> Self {
+        Self::new(SqlState::INVALID_BINARY_REPRESENTATION, format!("incorrect binary data format in {description}"))
     }
     /// Builds the fatal error for a session that another session has terminated (57P01).
     pub fn terminated() -> Self {
@@ -567,27 +567,27 @@ impl From<kv::Error> for SqlError {
             E::AlreadyExists { .. } => {
                 Self::new(SqlState::UNIQUE_VIOLATION, "duplicate key value violates unique constraint")
             }
-            E::CommitUnknown(why) => {
+            E::CommitUnknown(reason) => {
                 Self::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, "the outcome of the commit is unknown")
-                    .with_detail(why)
+                    .with_detail(reason)
                     .with_hint("Read back what the transaction wrote before you repeat it.")
             }
-            E::Unavailable(why) => Self::unavailable(why),
-            E::DiskFull(why) => Self::new(SqlState::DISK_FULL, why)
+            E::Unavailable(reason) => Self::unavailable(reason),
+            E::DiskFull(reason) => Self::new(SqlState::DISK_FULL, reason)
                 .with_hint("Free space on the store's disk, or add a node. Reads go on."),
-            E::TooLarge(why) => Self::new(SqlState::PROGRAM_LIMIT_EXCEEDED, why),
+            E::TooLarge(reason) => Self::new(SqlState::PROGRAM_LIMIT_EXCEEDED, reason),
             E::SnapshotTooOld { ts, safe_point } => {
                 let message = format!("snapshot {ts} is older than the GC safe point {safe_point}");
                 Self::new(SqlState::SNAPSHOT_TOO_OLD, message)
                     .with_detail("Versions of rows that only older snapshots see may have been collected.")
                     .with_hint("Begin again, or read at a later time. --gc-retention says how long old versions stay.")
             }
-            E::BadTimestamp(why) => Self::internal(why),
-            E::Corrupt(why) => {
-                let refused = why.strip_prefix("pushed-down scan: ");
-                match refused.and_then(|why| why.strip_suffix(" is not supported yet (SQLSTATE 0A000)")) {
+            E::BadTimestamp(reason) => Self::internal(reason),
+            E::Corrupt(reason) => {
+                let refused = reason.strip_prefix("pushed-down scan: ");
+                match refused.and_then(|reason| reason.strip_suffix(" is not supported yet (SQLSTATE 0A000)")) {
                     Some(feature) => Self::unsupported(feature),
-                    None => Self::new(SqlState::DATA_CORRUPTED, why),
+                    None => Self::new(SqlState::DATA_CORRUPTED, reason),
                 }
             }
         }
@@ -615,9 +615,9 @@ impl From<kv::PdError> for SqlError {
 
 impl SqlError {
     /// Builds the error for a part of the cluster that did not answer in time (57P03). Nothing was changed.
-    pub fn unavailable(why: impl Into<String>) -> Self {
+    pub fn unavailable(reason: impl Into<String>) -> Self {
         Self::new(SqlState::CANNOT_CONNECT_NOW, "a part of the cluster is not available")
-            .with_detail(why)
+            .with_detail(reason)
             .with_hint("Try again; see \"flaredb ctl cluster status\" if it lasts.")
     }
     /// Returns true if a retry with a new snapshot can succeed.

@@ -123,8 +123,8 @@ impl SchemaFence {
         self.state.lock().held(table)
     }
     /// Records the table lock that the transaction is waiting for, or `None` when the wait ends.
-    pub fn wants(&self, wanted: Option<(u32, Mode)>) {
-        self.state.lock().wanted = wanted;
+    pub fn wants(&self, request: Option<(u32, Mode)>) {
+        self.state.lock().wanted = request;
     }
     /// Records the transaction's start timestamp, which identifies it.
     pub fn begins(&self, transaction: u64) {
@@ -180,8 +180,8 @@ impl SchemaFence {
     pub fn doom(&self, changed: &[(u32, Change)]) -> bool {
         let state = self.state.lock();
         let is_broken = |(id, change): &(u32, Change)| {
-            let held = state.held(*id);
-            !held.is_empty() && !held.iter().any(Mode::is_strong) && change.breaks(held)
+            let held_modes = state.held(*id);
+            !held_modes.is_empty() && !held_modes.iter().any(Mode::is_strong) && change.breaks(held_modes)
         };
         if !changed.iter().any(is_broken) {
             return false;
@@ -212,8 +212,8 @@ impl SchemaFence {
         if session == self.session {
             return None;
         }
-        let held = self.state.lock().held(table);
-        modes.exclude_any(held).then(|| self.shown(table, held, false))
+        let held_modes = self.state.lock().held(table);
+        modes.exclude_any(held_modes).then(|| self.shown(table, held_modes, false))
     }
     /// Returns the table locks that the transaction holds or is waiting for.
     pub fn uses(&self) -> Vec<TableUse> {
@@ -221,9 +221,9 @@ impl SchemaFence {
         let mut tables: Vec<u32> = state.uses.iter().map(|(table, _)| *table).collect();
         tables.sort_unstable();
         tables.dedup();
-        let held = tables.into_iter().map(|table| self.shown(table, state.held(table), false));
-        let wanted = state.wanted.map(|(table, mode)| self.shown(table, Modes::of([mode]), true));
-        held.chain(wanted).collect()
+        let held_uses = tables.into_iter().map(|table| self.shown(table, state.held(table), false));
+        let awaited_use = state.wanted.map(|(table, mode)| self.shown(table, Modes::of([mode]), true));
+        held_uses.chain(awaited_use).collect()
     }
     fn shown(&self, table: u32, modes: Modes, waits: bool) -> TableUse {
         let transaction = self.transaction.load(Ordering::Relaxed);

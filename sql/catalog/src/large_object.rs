@@ -72,8 +72,9 @@ impl Metadata {
 
     /// Returns whether the current user has all of these privileges on the object.
     pub fn allows(&self, catalog: &CatalogSnapshot, privileges: Privileges) -> bool {
-        let held = || self.effective_acl().held(&catalog.roles_of(catalog.user(), true), self.owner).privileges;
-        catalog.is_superuser() || held() & privileges == privileges
+        let held_privileges =
+            || self.effective_acl().held(&catalog.roles_of(catalog.user(), true), self.owner).privileges;
+        catalog.is_superuser() || held_privileges() & privileges == privileges
     }
 
     /// Returns whether the role owns the object, or has or has granted a privilege on it.

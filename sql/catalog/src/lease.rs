@@ -84,15 +84,15 @@ impl Catalogs {
     /// Builds the next version of the catalogs. `all` is the new cluster-wide catalog. The per-database catalogs are
     /// brought up to date by applying `update`.
     fn next(&self, all: CatalogSnapshot, update: &Update) -> Self {
-        let own = |database: u32| {
-            let own = match self.apart.get(&database).filter(|_| !update.is_whole) {
-                Some(known) => all.update_of_database(CatalogSnapshot::clone(known), &update.records),
+        let catalog_of = |database: u32| {
+            let database_catalog = match self.apart.get(&database).filter(|_| !update.is_whole) {
+                Some(previous) => all.update_of_database(CatalogSnapshot::clone(previous), &update.records),
                 None => all.of_database(database),
             };
-            user_types::learn_committed(&own);
-            (database, Arc::new(own))
+            user_types::learn_committed(&database_catalog);
+            (database, Arc::new(database_catalog))
         };
-        let apart = BTreeMap::from_iter(all.databases().map(|database| own(database.id)));
+        let apart = BTreeMap::from_iter(all.databases().map(|database| catalog_of(database.id)));
         self.apart.keys().filter(|id| !apart.contains_key(id)).for_each(|id| user_types::mark_dropped(*id));
         Catalogs { apart, all: Arc::new(all) }
     }
@@ -276,7 +276,7 @@ impl LeasedCatalog {
     pub async fn reached(&self, version: u64) {
         let mut watching = self.version.subscribe();
         // An error means that the gateway has shut down, so there is nothing to wait for.
-        let _ = watching.wait_for(|known| *known >= version).await;
+        let _ = watching.wait_for(|seen_version| *seen_version >= version).await;
     }
 
     /// Runs forever: renews the lease and loads each published catalog version.
@@ -296,11 +296,11 @@ impl LeasedCatalog {
     /// Renews the catalog lease, and loads a new catalog version if one was published. After such a load, returns a
     /// recent PD timestamp, which the next call can take as `time` to save a request to PD.
     async fn follow(&self, time: Option<PdTime>) -> SqlResult<Option<PdTime>> {
-        let (acknowledged, asked) = (self.current_version(), self.clock.now());
+        let (acknowledged, requested_at) = (self.current_version(), self.clock.now());
         let lease = self.renew(acknowledged, RENEW_WAIT, time).await?;
         match lease.change {
             Some(change) => {
-                let time = PdTime { asked, now: Timestamp(change.at) };
+                let time = PdTime { asked: requested_at, now: Timestamp(change.at) };
                 self.advance(&Update::of_entry(&change.entry)?, time.now).await;
                 Ok(Some(time))
             }
@@ -342,9 +342,9 @@ impl LeasedCatalog {
     /// Loads and installs the newest catalog. Returns the timestamp of the read, which is later than that catalog's
     /// commit.
     async fn refresh(&self) -> SqlResult<PdTime> {
-        let (asked, txn) = (self.clock.now(), self.client.begin().await?);
+        let (requested_at, txn) = (self.clock.now(), self.client.begin().await?);
         self.advance(&Update::read(&txn, self.current_version()).await?, txn.start_ts()).await;
-        Ok(PdTime { asked, now: txn.start_ts() })
+        Ok(PdTime { asked: requested_at, now: txn.start_ts() })
     }
 
     /// Installs a catalog update that was committed before `at`. When this function returns, no transaction on this

@@ -156,8 +156,8 @@ pub fn collation_of(pg_type: PgType) -> u32 {
 
 /// `pg_am.oid` of an index method, built in or of an extension.
 pub fn access_method(name: &str) -> u32 {
-    let known = [(405, "hash"), (783, "gist"), (2742, "gin"), (3580, "brin"), (4000, "spgist")];
-    let builtin = known.into_iter().find(|(_, known)| name.eq_ignore_ascii_case(known)).map(|(oid, _)| oid);
+    let methods = [(405, "hash"), (783, "gist"), (2742, "gin"), (3580, "brin"), (4000, "spgist")];
+    let builtin = methods.into_iter().find(|(_, candidate)| name.eq_ignore_ascii_case(candidate)).map(|(oid, _)| oid);
     builtin.or_else(|| pg::extensions::access_method(name)).unwrap_or(BTREE)
 }
 
@@ -174,8 +174,8 @@ pub fn namespace(name: &str) -> SqlResult<u32> {
 
 /// Returns the oid of a built-in, user-defined or temporary schema.
 pub fn schema_of(snapshot: &CatalogSnapshot, name: &str) -> u32 {
-    let made = || snapshot.schema(name).map(|schema| view(schema.id));
-    namespace(name).ok().or_else(made).unwrap_or_else(|| temporary(name))
+    let user_schema = || snapshot.schema(name).map(|schema| view(schema.id));
+    namespace(name).ok().or_else(user_schema).unwrap_or_else(|| temporary(name))
 }
 
 /// The oid of a session's schema for temporary relations.
@@ -235,8 +235,9 @@ pub fn relation(snapshot: &CatalogSnapshot, text: &str) -> SqlResult<u32> {
     if let Some(view) = found {
         return Ok(view);
     }
-    let index =
-        snapshot.table_of_index(schema, name).and_then(|table| indexes(table).find(|(_, known)| *known == name));
+    let index = snapshot
+        .table_of_index(schema, name)
+        .and_then(|table| indexes(table).find(|(_, candidate)| *candidate == name));
     index.map(|(oid, _)| oid).ok_or_else(|| SqlError::undefined_table(text))
 }
 

@@ -33,23 +33,23 @@ impl CatalogSnapshot {
     /// Returns the class of a new index key of the type `of`: the one that it names, or else the default one.
     ///
     /// Fails with 42704 if there is none, with 42804 if it is for another type, and with 0A000 if it is a user's.
-    pub fn class_of_key(&self, method: &str, of: u32, named: Option<&RelationName>) -> SqlResult<KeyClass<'_>> {
+    pub fn class_of_key(&self, method: &str, type_oid: u32, named: Option<&RelationName>) -> SqlResult<KeyClass<'_>> {
         let Some(named) = named else {
-            self.check_no_user_default(method, of)?;
-            return self.class_of_stored_key(method, of, None);
+            self.check_no_user_default(method, type_oid)?;
+            return self.class_of_stored_key(method, type_oid, None);
         };
         let mut path = Vec::from_iter(self.searched().schemas());
         if !path.contains(&PG_CATALOG) {
             path.insert(0, PG_CATALOG);
         }
         for schema in named.schema.as_deref().map_or(path, |schema| vec![schema]) {
-            let is_named = |own: &&Object| own.schema == schema && own.name == named.name;
-            if self.user_classes(method).any(|(own, ..)| is_named(&own)) {
+            let is_named = |object: &&Object| object.schema == schema && object.name == named.name;
+            if self.user_classes(method).any(|(candidate, ..)| is_named(&candidate)) {
                 return Err(SqlError::unsupported("an index with a user-defined operator class"));
             }
             let is_here = |class: &&IndexClass| class.name == named.name && self.schema_of_class(class) == Some(schema);
             if index_classes::of_method(method).any(|class| is_here(&class)) {
-                return self.class_of_stored_key(method, of, Some(named));
+                return self.class_of_stored_key(method, type_oid, Some(named));
             }
         }
         named.schema.iter().try_for_each(|schema| self.securable_schema(schema).map(drop))?;
@@ -57,17 +57,24 @@ impl CatalogSnapshot {
     }
 
     /// Returns the class of a key of an existing index, whatever the search path. Fails as [`Self::class_of_key`] does.
-    pub fn class_of_stored_key(&self, method: &str, of: u32, named: Option<&RelationName>) -> SqlResult<KeyClass<'_>> {
-        let classes =
-            Vec::from_iter(index_classes::of_method(method).filter(|own| self.schema_of_class(own).is_some()));
-        let default = index_classes::default_among(&classes, of);
+    pub fn class_of_stored_key(
+        &self,
+        method: &str,
+        type_oid: u32,
+        named: Option<&RelationName>,
+    ) -> SqlResult<KeyClass<'_>> {
+        let classes = Vec::from_iter(
+            index_classes::of_method(method).filter(|candidate| self.schema_of_class(candidate).is_some()),
+        );
+        let default = index_classes::default_among(&classes, type_oid);
         let class = match named {
-            Some(named) => {
-                classes.into_iter().find(|own| own.name == named.name).ok_or_else(|| undefined(method, named))?
-            }
-            None => default.ok_or_else(|| index_classes::no_default(method, of))?,
+            Some(named) => classes
+                .into_iter()
+                .find(|candidate| candidate.name == named.name)
+                .ok_or_else(|| undefined(method, named))?,
+            None => default.ok_or_else(|| index_classes::no_default(method, type_oid))?,
         };
-        class.check_input(of)?;
+        class.check_input(type_oid)?;
         Ok(KeyClass {
             class,
             schema: class.extension.and(self.schema_of_class(class)),
@@ -76,9 +83,10 @@ impl CatalogSnapshot {
     }
 
     /// Fails with 0A000 if a user-defined class may be the default for the type `of`.
-    pub fn check_no_user_default(&self, method: &str, of: u32) -> SqlResult<()> {
-        let accepts =
-            |input: u32| input == pg::types::below_domains(of, -1).0 || index_classes::input_types(of).contains(&input);
+    pub fn check_no_user_default(&self, method: &str, type_oid: u32) -> SqlResult<()> {
+        let accepts = |input: u32| {
+            input == pg::types::below_domains(type_oid, -1).0 || index_classes::input_types(type_oid).contains(&input)
+        };
         match self.user_classes(method).find(|(_, input, is_default)| *is_default && accepts(*input)) {
             Some((class, ..)) => {
                 Err(SqlError::unsupported(format!("a key with the user-defined operator class {}", class.name)))
@@ -92,8 +100,9 @@ impl CatalogSnapshot {
         if class.extension.is_none() {
             return Some(class.oid);
         }
-        let mut created = self.of_kind(ObjectKind::OperatorClass).filter(|own| own.extension.is_some());
-        let object = created.find(|own| own.name == class.name && own.access_method() == class.method)?;
+        let mut created = self.of_kind(ObjectKind::OperatorClass).filter(|candidate| candidate.extension.is_some());
+        let object =
+            created.find(|candidate| candidate.name == class.name && candidate.access_method() == class.method)?;
         // The first oid of the object is that of the family.
         Some(pg::oids::oid_of_relation(object.id) + 1)
     }
@@ -110,15 +119,15 @@ impl CatalogSnapshot {
     /// Returns the schema of a class, or `None` if its extension is not installed.
     fn schema_of_class(&self, class: &IndexClass) -> Option<&str> {
         let Some(extension) = class.extension else { return Some(PG_CATALOG) };
-        self.of_kind(ObjectKind::Extension).find(|own| own.name == extension).map(|own| own.schema.as_str())
+        self.of_kind(ObjectKind::Extension).find(|object| object.name == extension).map(|object| object.schema.as_str())
     }
 
     /// Returns the user-defined classes of an access method, each with its type and whether it is that type's default.
     fn user_classes(&self, method: &str) -> impl Iterator<Item = (&Object, u32, bool)> {
         self.of_kind(ObjectKind::OperatorClass).filter(|class| class.extension.is_none()).filter_map(move |class| {
-            let (own, input, is_default) =
+            let (class_method, input, is_default) =
                 analyzer_catalog::about(class.id, self).ok()?.operator_class_input(class.id)?;
-            (own == method).then_some((class, input, is_default))
+            (class_method == method).then_some((class, input, is_default))
         })
     }
 }

@@ -36,7 +36,7 @@ impl TableDescriptor {
     /// Returns `pg_class.relreplident`: `d` (default), `n` (nothing), `f` (full) or `i` (index).
     pub fn replica_identity_letter(&self) -> &str {
         self.annotation(AnnotationKind::ReplicaIdentity, WHOLE)
-            .map_or("d", |own| if own.len() == 1 { own } else { "i" })
+            .map_or("d", |annotation| if annotation.len() == 1 { annotation } else { "i" })
     }
 
     /// Returns the oid of the index that identifies rows to subscribers, and the positions of its key columns.
@@ -46,9 +46,10 @@ impl TableDescriptor {
             None | Some("d") => return primary,
             Some(oid) => oid.parse().ok()?,
         };
-        let plain = self.indexes.iter().map(|own| (oids::of(own.id), own.columns.iter().map(|key| key.at).collect()));
+        let plain =
+            self.indexes.iter().map(|index| (oids::of(index.id), index.columns.iter().map(|key| key.at).collect()));
         let others = (self.expression_indexes.iter())
-            .map(|own| (oids::of(own.id), own.keys.iter().filter_map(|key| self.key_column(key)).collect()));
+            .map(|index| (oids::of(index.id), index.keys.iter().filter_map(|key| self.key_column(key)).collect()));
         primary.into_iter().chain(plain).chain(others).find(|(oid, _)| *oid == chosen)
     }
 }
@@ -72,11 +73,14 @@ impl CatalogSnapshot {
 
     /// Returns true if the publication with this id includes all tables of the schema.
     pub fn lists_schema(&self, publication: u32, schema: &str) -> bool {
-        self.of_kind(ObjectKind::PublishedSchema).any(|own| own.objects == [publication] && own.schema == schema)
+        self.of_kind(ObjectKind::PublishedSchema)
+            .any(|object| object.objects == [publication] && object.schema == schema)
     }
 
     fn listed_table(&self, publication: u32, table: u32) -> Option<&PublishedTable> {
-        self.users_of(table).filter(|member| member.objects == [publication]).find_map(|own| own.published_table())
+        self.users_of(table)
+            .filter(|member| member.objects == [publication])
+            .find_map(|dependent| dependent.published_table())
     }
 
     /// Returns how a publication includes the table with this id; `None` if it does not.
@@ -87,7 +91,8 @@ impl CatalogSnapshot {
         let is_member = |table: &&Table| {
             parameters.all_tables || self.listed_table(id, table.id).is_some() || self.lists_schema(id, &table.schema)
         };
-        let topmost = std::iter::successors(Some(table), |own| self.partitioned(own.id)).filter(is_member).last()?;
+        let topmost =
+            std::iter::successors(Some(table), |ancestor| self.partitioned(ancestor.id)).filter(is_member).last()?;
         let published_as = if parameters.via_root { topmost } else { table };
         Some(PublicationMembership { published_as, listed: self.listed_table(id, published_as.id) })
     }
@@ -102,7 +107,9 @@ impl CatalogSnapshot {
     pub fn publication_changes(&self, other: &CatalogSnapshot) -> Vec<u32> {
         let mut ids = Vec::new();
         for (one, other) in [(self, other), (other, self)] {
-            for (publication, _) in one.publications().filter(|(own, _)| other.object(own.id) != Some(own)) {
+            for (publication, _) in
+                one.publications().filter(|(candidate, _)| other.object(candidate.id) != Some(candidate))
+            {
                 // ALTER PUBLICATION replaces a member instead of changing it.
                 ids.extend(one.users_of(publication.id).map(|member| member.id).filter(|id| !other.has(*id)));
                 ids.push(publication.id);
@@ -114,12 +121,13 @@ impl CatalogSnapshot {
     /// Returns the tables under whose names a publication publishes changes, each with the column list and row filter
     /// that apply. They do not apply to a table whose whole schema is published.
     pub fn published_tables(&self, publication: &Object) -> Vec<(&Table, Option<&PublishedTable>)> {
-        let via_root = publication.publication().is_some_and(|own| own.via_root);
+        let via_root = publication.publication().is_some_and(|properties| properties.via_root);
         let mut found = Vec::new();
         for table in self.tables().filter(|table| via_root || table.family.partitioned_by.is_none()) {
-            let inclusion = self.inclusion(publication, table.id).filter(|own| own.published_as.id == table.id);
+            let inclusion =
+                self.inclusion(publication, table.id).filter(|candidate| candidate.published_as.id == table.id);
             let applies = !self.lists_schema(publication.id, &table.schema);
-            found.extend(inclusion.map(|own| (table, own.listed.filter(|_| applies))));
+            found.extend(inclusion.map(|inclusion| (table, inclusion.listed.filter(|_| applies))));
         }
         found.sort_by_key(|(table, _)| table.id);
         found
@@ -134,23 +142,26 @@ impl CatalogSnapshot {
             Operation::Delete => ("delete from", "deletes", "deleting from"),
             Operation::Insert | Operation::Truncate => return Ok(()),
         };
-        let publishing =
-            self.publications().filter(|(_, own)| if operation == Operation::Update { own.update } else { own.delete });
+        let publishing = self.publications().filter(|(_, publication)| {
+            if operation == Operation::Update { publication.update } else { publication.delete }
+        });
         let inclusions = Vec::from_iter(publishing.filter_map(|(object, _)| self.inclusion(object, table.id)));
         if inclusions.is_empty() {
             return Ok(());
         }
         let (is_full, index) = (table.has_full_replica_identity(), table.replica_identity_index());
         let key = Vec::from_iter(index.iter().flat_map(|(_, key)| key).map(|at| table.columns[*at].name.as_str()));
-        let lists = || inclusions.iter().filter_map(|own| Some((own.published_as, own.listed?)));
+        let lists = || inclusions.iter().filter_map(|inclusion| Some((inclusion.published_as, inclusion.listed?)));
         let refusal = format!("cannot {verb} table \"{}\"", table.name);
         let mismatch =
             |detail: &str| Err(SqlError::new(SqlState::INVALID_COLUMN_REFERENCE, &*refusal).with_detail(detail));
-        if !is_full && lists().any(|(of, own)| names(of, &own.filter_columns).iter().any(|name| !key.contains(name))) {
+        if !is_full
+            && lists().any(|(of, listed)| names(of, &listed.filter_columns).iter().any(|name| !key.contains(name)))
+        {
             return mismatch("Column used in the publication WHERE expression is not part of the replica identity.");
         }
         let mut column_lists =
-            lists().filter(|(_, own)| !own.columns.is_empty()).map(|(of, own)| names(of, &own.columns));
+            lists().filter(|(_, listed)| !listed.columns.is_empty()).map(|(of, listed)| names(of, &listed.columns));
         if column_lists.any(|listed| is_full || key.iter().any(|name| !listed.contains(name))) {
             return mismatch("Column list used by the publication does not cover the replica identity.");
         }

@@ -113,13 +113,13 @@ impl SequenceDescriptor {
 
     /// Returns up to `wanted` values after `value` (fewer if the limit comes first), and the new state. Fails with
     /// 2200H if a sequence without CYCLE has reached its limit.
-    pub fn advance(&self, value: Value, wanted: u64) -> SqlResult<(Block, Value)> {
+    pub fn advance(&self, value: Value, count: u64) -> SqlResult<(Block, Value)> {
         let Options { increment, min, max, .. } = self.options;
         let first = if value.called { self.behind(value.last)? } else { value.last };
         let room =
             if increment > 0 { i128::from(max) - i128::from(first) } else { i128::from(first) - i128::from(min) };
         let fits = room / i128::from(increment.unsigned_abs()) + 1;
-        let count = u64::try_from(fits).unwrap_or(u64::MAX).min(wanted).max(1);
+        let count = u64::try_from(fits).unwrap_or(u64::MAX).min(count).max(1);
         let block = Block { first, increment, count };
         Ok((block, Value { last: block.at(count - 1), called: true }))
     }

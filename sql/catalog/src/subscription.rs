@@ -13,7 +13,7 @@ use crate::{
 impl ObjectDescriptor {
     /// Returns the parameters of a subscription; `None` for another kind of object.
     pub fn subscription(&self) -> Option<&Subscription> {
-        if let Some(Properties::Subscription(own)) = &self.properties { Some(own) } else { None }
+        if let Some(Properties::Subscription(subscription)) = &self.properties { Some(subscription) } else { None }
     }
 }
 
@@ -37,7 +37,7 @@ pub fn origin_name(subscription: u32) -> String {
 /// Returns an object as a restore brings it back. A subscription is disabled and loses its slot, which the original may
 /// still be using. Any other object is unchanged.
 pub fn disabled(object: &ObjectDescriptor) -> ObjectDescriptor {
-    let Some(own) = object.subscription() else { return object.clone() };
-    let own = Subscription { enabled: false, slot_name: None, ..own.clone() };
-    ObjectDescriptor { properties: Some(Properties::Subscription(own)), ..object.clone() }
+    let Some(subscription) = object.subscription() else { return object.clone() };
+    let disabled = Subscription { enabled: false, slot_name: None, ..subscription.clone() };
+    ObjectDescriptor { properties: Some(Properties::Subscription(disabled)), ..object.clone() }
 }

@@ -111,7 +111,7 @@ impl SystemTable {
 
     /// Returns the position of a column.
     pub fn place(&self, column: &str) -> Option<usize> {
-        self.columns.iter().position(|(known, _)| *known == column)
+        self.columns.iter().position(|(candidate, _)| *candidate == column)
     }
 
     /// Returns the positions, ascending, of the rows in which `column` equals `value`. If `value` is an array, any of
@@ -141,17 +141,21 @@ impl SystemTable {
 /// Converts a datum to a `Value` of the type `oid`. If the datum has a different type, it is converted through its text
 /// form.
 fn value(datum: &Datum, oid: u32) -> SqlResult<Value> {
-    let own = PgType::from_oid(oid).map(PgType::plain);
+    let column_type = PgType::from_oid(oid).map(PgType::plain);
     match datum {
         Datum::Null => Ok(Value::Null),
         Datum::Text(text) if oid == pg::oid::PG_NODE_TREE => Ok(Value::Text(text.as_str().to_owned())),
-        datum if own.is_some_and(|own| own.pg_type.is_text() == matches!(datum, Datum::Text(_)) && own.is_known()) => {
-            values::value(datum, own.unwrap_or_else(|| PgType::Text.plain()))
+        datum
+            if column_type.is_some_and(|column_type| {
+                column_type.pg_type.is_text() == matches!(datum, Datum::Text(_)) && column_type.is_known()
+            }) =>
+        {
+            values::value(datum, column_type.unwrap_or_else(|| PgType::Text.plain()))
         }
         datum => {
-            let (from, mut shown): (ColumnType, String) = (datum.pg_type().plain(), String::new());
-            texts::format(datum, from, &FormatSettings::default(), &mut shown);
-            Ok(pg::io::input(oid, -1, &shown, &pg::SessionSnapshot::default())?)
+            let (from, mut shown_text): (ColumnType, String) = (datum.pg_type().plain(), String::new());
+            texts::format(datum, from, &FormatSettings::default(), &mut shown_text);
+            Ok(pg::io::input(oid, -1, &shown_text, &pg::SessionSnapshot::default())?)
         }
     }
 }

@@ -28,7 +28,7 @@ pub fn learn_committed(catalog: &CatalogSnapshot) {
     let database = of_database(catalog.searched().database);
     database.is_dropped.store(false, Ordering::Relaxed);
     let tables = row_type_tables(catalog);
-    if database.committed.load_full().is_none_or(|known| !known.matches(catalog, &tables)) {
+    if database.committed.load_full().is_none_or(|committed| !committed.matches(catalog, &tables)) {
         database.committed.store(Some(database.learn(catalog, &tables, None)));
     }
 }
@@ -60,14 +60,14 @@ pub fn learn(catalog: &CatalogSnapshot) {
 pub fn learn_with_row_type(catalog: &CatalogSnapshot, table: Option<u32>) {
     let database = of_database(catalog.searched().database);
     let session = SESSION.try_with(Arc::clone).ok().filter(|session| Arc::ptr_eq(&session.database, &database));
-    let (own, mut tables) =
+    let (uncommitted, mut tables) =
         (session.as_ref().and_then(|session| session.uncommitted.load_full()), row_type_tables(catalog));
     // Keep the row types that the transaction has loaded, because their columns may not be in the catalog yet.
-    let loaded = own.iter().flat_map(|own| own.tables.keys().copied());
+    let loaded = uncommitted.iter().flat_map(|uncommitted| uncommitted.tables.keys().copied());
     tables.extend(loaded.chain(table).filter(|id| catalog.by_id(*id).is_some()));
-    let version = database.learn(catalog, &tables, own);
+    let version = database.learn(catalog, &tables, uncommitted);
     if let Some(session) = session {
-        let is_committed = database.committed.load_full().is_some_and(|known| Arc::ptr_eq(&known, &version));
+        let is_committed = database.committed.load_full().is_some_and(|committed| Arc::ptr_eq(&committed, &version));
         session.uncommitted.store((!is_committed).then_some(version));
     }
 }
@@ -80,10 +80,10 @@ impl PastTypes {
     /// Loads the types of a database's `catalog`. Reuses the committed types or those of `earlier` if they are the same.
     pub fn new(catalog: &CatalogSnapshot, earlier: Option<&PastTypes>) -> Self {
         let (database, tables) = (of_database(catalog.searched().database), row_type_tables(catalog));
-        let known = [earlier.and_then(|earlier| earlier.0.uncommitted.load_full()), database.committed.load_full()];
-        let version = match known.iter().flatten().find(|known| known.matches(catalog, &tables)) {
+        let versions = [earlier.and_then(|earlier| earlier.0.uncommitted.load_full()), database.committed.load_full()];
+        let version = match versions.iter().flatten().find(|candidate| candidate.matches(catalog, &tables)) {
             Some(same) => Arc::clone(same),
-            None => Arc::new(Version::new(catalog, &tables, known.iter().flatten().next().map(Arc::as_ref))),
+            None => Arc::new(Version::new(catalog, &tables, versions.iter().flatten().next().map(Arc::as_ref))),
         };
         PastTypes(Arc::new(SessionTypes::new(database, Some(version))))
     }
@@ -112,11 +112,16 @@ impl DatabaseTypes {
     /// Finds or builds the set of user-defined types that matches `catalog`, and records it as the database's most
     /// recently loaded set. `own` is the session's uncommitted set, which is reused if it matches. The set has the row
     /// types of `tables`.
-    fn learn(&self, catalog: &CatalogSnapshot, tables: &BTreeSet<u32>, own: Option<Arc<Version>>) -> Arc<Version> {
+    fn learn(
+        &self,
+        catalog: &CatalogSnapshot,
+        tables: &BTreeSet<u32>,
+        uncommitted: Option<Arc<Version>>,
+    ) -> Arc<Version> {
         let latest = self.latest.load_full();
-        let mut candidates = [self.committed.load_full(), own, latest.clone()].into_iter().flatten();
-        let known = candidates.find(|known| known.matches(catalog, tables));
-        let version = known.unwrap_or_else(|| Arc::new(Version::new(catalog, tables, latest.as_deref())));
+        let mut candidates = [self.committed.load_full(), uncommitted, latest.clone()].into_iter().flatten();
+        let candidate = candidates.find(|candidate| candidate.matches(catalog, tables));
+        let version = candidate.unwrap_or_else(|| Arc::new(Version::new(catalog, tables, latest.as_deref())));
         if latest.is_none_or(|latest| !Arc::ptr_eq(&latest, &version)) {
             let mut entries = ENTRIES.write();
             entries.extend(version.entries.clone());
@@ -131,39 +136,39 @@ impl Version {
     /// Builds the user-defined types of `catalog`. Reuses the entries of `earlier` for unchanged types, because each
     /// new `TypeRow` is leaked to get a `'static` lifetime.
     fn new(catalog: &CatalogSnapshot, tables: &BTreeSet<u32>, earlier: Option<&Version>) -> Self {
-        let (mut names, mut made) = (AnalyzerCatalog::new(), LoadedObjects::default());
+        let (mut names, mut objects) = (AnalyzerCatalog::new(), LoadedObjects::default());
         for schema in catalog.of_kind(ObjectKind::Schema).filter(|object| !object.is_gone()) {
             if let Err(error) = names.add_object(schema.id, &schema.statements, &schema.path) {
                 tracing::error!(name = schema.name, %error, "a schema cannot be made of what was kept of it");
             }
         }
         for id in catalog.of_kind(ObjectKind::Type).map(|object| object.id).chain(tables.iter().copied()) {
-            make(id, catalog, &mut names, &mut made);
+            make(id, catalog, &mut names, &mut objects);
         }
         // Add the functions that domain constraints call indirectly.
-        let functions = made.objects.values().filter(|object| object.kind == ObjectKind::Function);
+        let functions = objects.objects.values().filter(|object| object.kind == ObjectKind::Function);
         for called in crate::snapshot::callees::with_callees(functions, catalog) {
-            make(called.id, catalog, &mut names, &mut made);
+            make(called.id, catalog, &mut names, &mut objects);
         }
         let set = Arc::new(TypeSet::new(catalog.searched().database, names));
         let mut entries = BTreeMap::from_iter(catalog.of_kind(ObjectKind::Type).map(|object| {
             let unchanged = earlier.filter(|earlier| earlier.objects.get(&object.id) == Some(object));
-            let kept = unchanged.and_then(|earlier| earlier.entries.get(&object.id).cloned());
-            (object.id, kept.unwrap_or_else(|| Arc::new(Entry::new(object.id, object.extension.is_none(), &set))))
+            let reused = unchanged.and_then(|earlier| earlier.entries.get(&object.id).cloned());
+            (object.id, reused.unwrap_or_else(|| Arc::new(Entry::new(object.id, object.extension.is_none(), &set))))
         }));
-        for (id, row_type) in &made.tables {
+        for (id, row_type) in &objects.tables {
             let unchanged = earlier.filter(|earlier| earlier.tables.get(id) == Some(row_type));
-            let kept = unchanged.and_then(|earlier| earlier.entries.get(id).cloned());
-            entries.insert(*id, kept.unwrap_or_else(|| Arc::new(Entry::new(*id, true, &set))));
+            let reused = unchanged.and_then(|earlier| earlier.entries.get(id).cloned());
+            entries.insert(*id, reused.unwrap_or_else(|| Arc::new(Entry::new(*id, true, &set))));
         }
-        Version { objects: made.objects, tables: made.tables, entries, set }
+        Version { objects: objects.objects, tables: objects.tables, entries, set }
     }
 
     fn matches(&self, catalog: &CatalogSnapshot, tables: &BTreeSet<u32>) -> bool {
         catalog.of_kind(ObjectKind::Type).count() + self.tables.len() == self.entries.len()
             && tables.iter().all(|id| self.tables.contains_key(id))
-            && self.tables.iter().all(|(id, known)| catalog.by_id(*id).map(RowType::of).as_ref() == Some(known))
-            && self.objects.iter().all(|(id, known)| catalog.object(*id) == Some(known))
+            && self.tables.iter().all(|(id, row_type)| catalog.by_id(*id).map(RowType::of).as_ref() == Some(row_type))
+            && self.objects.iter().all(|(id, object)| catalog.object(*id) == Some(object))
     }
 }
 
@@ -195,12 +200,12 @@ struct LoadedObjects {
     tables: BTreeMap<u32, RowType>,
 }
 
-fn make_row_type(table: &Table, catalog: &CatalogSnapshot, names: &mut AnalyzerCatalog, made: &mut LoadedObjects) {
-    if made.tables.insert(table.id, RowType::of(table)).is_some() {
+fn make_row_type(table: &Table, catalog: &CatalogSnapshot, names: &mut AnalyzerCatalog, objects: &mut LoadedObjects) {
+    if objects.tables.insert(table.id, RowType::of(table)).is_some() {
         return;
     }
     for id in table.visible().filter_map(|(_, column)| pg::oids::definer_of_type(column.column_type.pg_type.oid())) {
-        make(id, catalog, names, made);
+        make(id, catalog, names, objects);
     }
     let columns = Vec::from_iter(table.visible().map(|(_, column)| crate::analyzer_catalog::new_column(column)));
     if let Err(error) = names.add_table(table.id, (&table.schema, &table.name), &columns, &[]) {
@@ -208,34 +213,36 @@ fn make_row_type(table: &Table, catalog: &CatalogSnapshot, names: &mut AnalyzerC
     }
 }
 
-fn make(id: u32, catalog: &CatalogSnapshot, names: &mut AnalyzerCatalog, made: &mut LoadedObjects) {
+fn make(id: u32, catalog: &CatalogSnapshot, names: &mut AnalyzerCatalog, objects: &mut LoadedObjects) {
     if let Some(table) = catalog.by_id(id) {
-        return make_row_type(table, catalog, names, made);
+        return make_row_type(table, catalog, names, objects);
     }
     let Some(object) =
-        catalog.object(id).filter(|object| PARTS.contains(&object.kind) && !made.objects.contains_key(&id))
+        catalog.object(id).filter(|object| PARTS.contains(&object.kind) && !objects.objects.contains_key(&id))
     else {
         return;
     };
-    made.objects.insert(id, Object::clone(object));
+    objects.objects.insert(id, Object::clone(object));
     for table in object.tables.iter().filter(|_| object.kind == ObjectKind::Type) {
-        make(*table, catalog, names, made);
+        make(*table, catalog, names, objects);
     }
     // A type records a dependency on an operator's function, not on the operator, so find the operators through those
     // functions.
-    let functions =
-        object.objects.iter().filter(|id| catalog.object(**id).is_some_and(|known| known.kind == ObjectKind::Function));
+    let functions = object
+        .objects
+        .iter()
+        .filter(|id| catalog.object(**id).is_some_and(|object| object.kind == ObjectKind::Function));
     let operators = functions.flat_map(|id| catalog.users_of(*id)).filter(|user| user.kind == ObjectKind::Operator);
     object
         .objects
         .iter()
         .chain(operators.map(|operator| &operator.id))
-        .for_each(|needed| make(*needed, catalog, names, made));
+        .for_each(|needed| make(*needed, catalog, names, objects));
     names.set_default_collation(catalog.default_collation());
     let configurations =
-        object.objects.iter().filter_map(|id| catalog.object(*id)).filter(|own| own.kind.is_text_search());
+        object.objects.iter().filter_map(|id| catalog.object(*id)).filter(|object| object.kind.is_text_search());
     for part in crate::snapshot::callees::with_callees(configurations, catalog) {
-        make(part.id, catalog, names, made);
+        make(part.id, catalog, names, objects);
         if names.object(part.id).is_none() {
             // If this fails, adding the object that needs the part fails too, and is logged.
             _ = names.add_schema(&part.schema).and_then(|()| names.add_object(part.id, &part.statements, &[]));

@@ -115,7 +115,7 @@ impl BlockPlan {
     fn logical(&self, input: &ColumnarInput) -> SqlResult<TypedPlan> {
         let mut arguments = Vec::new();
         input.arguments.iter().for_each(|value| pg::eval::serialize(value, &mut arguments));
-        if let Some((_, plan)) = self.last.lock().as_ref().filter(|(known, _)| *known == arguments) {
+        if let Some((_, plan)) = self.last.lock().as_ref().filter(|(candidate, _)| *candidate == arguments) {
             return Ok(plan.clone());
         }
         let bound = binder::bind(&self.block, &input.arguments, &input.session_snapshot)?;

@@ -87,8 +87,8 @@ pub fn share(table: &TableDescriptor, statistics: &TableStatistics, conditions: 
 fn sample(table: &TableDescriptor, statistics: &TableStatistics, positions: &[usize]) -> Option<RecordBatch> {
     let column = |at: &usize| {
         let key = (table.columns[*at].id, table.columns[*at].column_type);
-        if let Some(known) = statistics.decoded.lock().get(&key) {
-            return Some(Arc::clone(known));
+        if let Some(cached) = statistics.decoded.lock().get(&key) {
+            return Some(Arc::clone(cached));
         }
         let mut builder = Arc::new(RowShape::new(table, vec![*at])).builder();
         statistics.sample.rows().try_for_each(|(key, value)| builder.push(key, StoredValue::Lent(value))).ok()?;
@@ -113,7 +113,7 @@ fn filter(rows: &RecordBatch, condition: &Expr) -> Option<RecordBatch> {
 fn share_of_equality(table: &TableDescriptor, statistics: &TableStatistics, condition: &Expr) -> Option<f64> {
     let column =
         only_column(condition).filter(|_| matches!(condition, Expr::BinaryExpr(test) if test.op == Operator::Eq))?;
-    let id = table.columns.iter().find(|known| known.name == column.name)?.id;
+    let id = table.columns.iter().find(|candidate| candidate.name == column.name)?.id;
     Some(1.0 / statistics.summary.columns.get(&id)?.distinct.max(1.0))
 }
 
@@ -161,11 +161,12 @@ impl Estimate {
             return Some(Estimate { rows: UNKNOWN_ROWS, ..Estimate::default() });
         };
         let (table, statistics) = (source.descriptor(), source.statistics());
-        let table_rows = statistics.map_or(UNKNOWN_ROWS, |known| known.summary.rows.max(1) as f64);
+        let table_rows = statistics.map_or(UNKNOWN_ROWS, |statistics| statistics.summary.rows.max(1) as f64);
         let origin = |column: Column| {
-            let at = table.columns.iter().position(|known| known.name == column.name)?;
-            let distinct = match statistics.and_then(|known| known.summary.columns.get(&table.columns[at].id)) {
-                Some(known) => known.distinct.max(1.0),
+            let at = table.columns.iter().position(|candidate| candidate.name == column.name)?;
+            let distinct = match statistics.and_then(|statistics| statistics.summary.columns.get(&table.columns[at].id))
+            {
+                Some(summary) => summary.distinct.max(1.0),
                 None if table.key == [at] => table_rows,
                 None => UNKNOWN_DISTINCT.min(table_rows),
             };
@@ -178,7 +179,9 @@ impl Estimate {
         Some(if conditions.is_empty() {
             all
         } else {
-            all.with_rows(|rows| rows * statistics.map_or(UNKNOWN_SHARE, |known| share(table, known, conditions)))
+            all.with_rows(|rows| {
+                rows * statistics.map_or(UNKNOWN_SHARE, |statistics| share(table, statistics, conditions))
+            })
         })
     }
 

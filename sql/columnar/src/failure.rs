@@ -28,7 +28,7 @@ fn translate(cause: &(dyn Error + 'static)) -> Option<SqlError> {
         (Some(DataFusionError::ResourcesExhausted(detail)), _) => {
             Some(SqlError::new(SqlState::OUT_OF_MEMORY, "out of memory").with_detail(detail.clone()))
         }
-        (Some(DataFusionError::NotImplemented(what)), _) => Some(SqlError::unsupported(what.clone())),
+        (Some(DataFusionError::NotImplemented(feature)), _) => Some(SqlError::unsupported(feature.clone())),
         (_, Some(ArrowError::DivideByZero)) => Some(SqlError::division_by_zero()),
         (_, Some(ArrowError::ArithmeticOverflow(_))) => Some(SqlError::out_of_range("value")),
         _ => cause.downcast_ref::<SqlError>().cloned(),

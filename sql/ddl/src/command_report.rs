@@ -81,32 +81,33 @@ impl ExecutedCommand {
     /// serial columns first, and its indexes afterwards.
     fn steps(&self) -> Vec<Step> {
         let tag = self.command.tag;
-        let own = match &self.command.subject {
+        let addresses = match &self.command.subject {
             CommandSubject::Dropped | CommandSubject::Privileges(_) => Vec::new(),
-            CommandSubject::Altered(name) => Vec::from_iter(resolve(&self.before, name).ok().map(|own| (tag, own))),
+            CommandSubject::Altered(name) => Vec::from_iter(resolve(&self.before, name).ok().map(|table| (tag, table))),
             CommandSubject::Created(Some(table)) if tag == "CREATE INDEX" => Vec::from_iter(self.new_index(table)),
             CommandSubject::Created(name) => self.creation(name.as_ref()),
         };
         if !matches!(tag, "CREATE TABLE" | "ALTER TABLE") {
-            return own;
+            return addresses;
         }
         let sequences = Vec::from_iter(self.written.iter().filter_map(|id| self.after.sequence(*id)));
         let step = |tag: &'static str, id: u32| (tag, Address::relation(oids::of(id)));
-        let new = || sequences.iter().filter(|own| !self.before.has(own.id));
+        let new = || sequences.iter().filter(|sequence| !self.before.has(sequence.id));
         let altered =
             sequences.iter().filter(|now| self.before.sequence(now.id).is_some_and(|old| old.options != now.options));
-        (new().map(|own| step("CREATE SEQUENCE", own.id)))
-            .chain(altered.map(|own| step("ALTER SEQUENCE", own.id)))
-            .chain(own)
-            .chain(new().map(|own| step("ALTER SEQUENCE", own.id)))
+        (new().map(|sequence| step("CREATE SEQUENCE", sequence.id)))
+            .chain(altered.map(|sequence| step("ALTER SEQUENCE", sequence.id)))
+            .chain(addresses)
+            .chain(new().map(|sequence| step("ALTER SEQUENCE", sequence.id)))
             .collect()
     }
 
     fn new_index(&self, table: &ObjectReference) -> Option<Step> {
         let id = pg::oids::id_of(resolve(&self.after, table).ok()?.oid)?;
         let (old, now) = self.before.by_id(id).zip(self.after.by_id(id))?;
-        let new =
-            oids::indexes(now).map(|(oid, _)| oid).filter(|oid| oids::indexes(old).all(|(known, _)| known != *oid));
+        let new = oids::indexes(now)
+            .map(|(oid, _)| oid)
+            .filter(|oid| oids::indexes(old).all(|(candidate, _)| candidate != *oid));
         new.max().map(|oid| (self.command.tag, Address::relation(oid)))
     }
 
@@ -131,13 +132,15 @@ impl ExecutedCommand {
         let mut steps = Vec::new();
         for addresses in ids.into_iter().filter_map(|id| after.addresses(id).ok()) {
             // An operator class may bring its own family.
-            let step = |own: &Address| (if own.class == PG_OPFAMILY { "CREATE OPERATOR FAMILY" } else { tag }, *own);
+            let step = |address: &Address| {
+                (if address.class == PG_OPFAMILY { "CREATE OPERATOR FAMILY" } else { tag }, *address)
+            };
             steps.extend(addresses.first().map(step));
         }
         let name = name.filter(|name| steps.is_empty() && (self.replaces || resolve(&self.before, name).is_err()));
-        if let Some(own) = name.and_then(|name| resolve(after, name).ok()) {
+        if let Some(resolved) = name.and_then(|name| resolve(after, name).ok()) {
             // PostgreSQL replaces a view in two steps: first its columns and options, then its query.
-            steps.extend(std::iter::repeat_n((tag, own), if tag == "CREATE VIEW" { 2 } else { 1 }));
+            steps.extend(std::iter::repeat_n((tag, resolved), if tag == "CREATE VIEW" { 2 } else { 1 }));
         }
         steps
     }
@@ -164,14 +167,19 @@ impl ExecutedCommand {
         named.extend(parts.filter_map(|part| resolve(before, &part).ok()).filter(is_gone));
         if self.command.tag == "ALTER PUBLICATION" {
             let members = before.of_kind(ObjectKind::PublishedTable).chain(before.of_kind(ObjectKind::PublishedSchema));
-            named.extend(members.filter(|own| !after.has(own.id)).filter_map(|own| own.own_address()));
+            named.extend(members.filter(|member| !after.has(member.id)).filter_map(|member| member.own_address()));
         }
         let objects = match DropClosure::of(before, &named) {
             Ok(closure) => {
-                let own = closure.addresses().rev().filter(|own| own.column == 0 || !closure.has(own.whole()));
-                own.map(|own| (own, named.contains(&own), closure.is_normal_dependent(own))).collect()
+                let addresses = closure
+                    .addresses()
+                    .rev()
+                    .filter(|candidate| candidate.column == 0 || !closure.has(candidate.whole()));
+                addresses
+                    .map(|address| (address, named.contains(&address), closure.is_normal_dependent(address)))
+                    .collect()
             }
-            Err(_) => named.iter().map(|own| (*own, true, false)).collect(),
+            Err(_) => named.iter().map(|address| (*address, true, false)).collect(),
         };
         DroppedObjects { catalog: Arc::clone(before), objects }
     }
@@ -184,8 +192,8 @@ impl ExecutedCommand {
             _ => None,
         };
         let below = table.into_iter().flat_map(|table| self.before.descendants(table.id)).skip(1);
-        let names =
-            below.filter_map(|own| Some(vec![own.schema.clone(), own.name.clone(), part.names.last()?.clone()]));
+        let names = below
+            .filter_map(|member| Some(vec![member.schema.clone(), member.name.clone(), part.names.last()?.clone()]));
         std::iter::once(part.clone()).chain(names.map(|names| ObjectReference::new(&part.kind, names))).collect()
     }
 }

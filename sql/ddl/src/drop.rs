@@ -145,9 +145,9 @@ fn with_article(class: Class) -> String {
     format!("{} {}", if class == Class::Index { "an" } else { "a" }, class.noun())
 }
 
-fn wrong_kind(found: &Securable, wanted: &str) -> SqlError {
+fn wrong_kind(found: &Securable, expected_kind: &str) -> SqlError {
     let hint = format!("Use DROP {} to remove {}.", found.class.noun().to_uppercase(), with_article(found.class));
-    SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not {wanted}", found.name)).with_hint(hint)
+    SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not {expected_kind}", found.name)).with_hint(hint)
 }
 
 /// Resolves the name of a relation of this class. Fails with 3F000 for an unknown schema, 42P01 or (for an index) 42704
@@ -197,8 +197,9 @@ pub async fn run(
     let before = Arc::clone(&pending.catalog);
     let closure = DropClosure::of(&before, &request.named)?;
     let notices = request.skipped.into_iter().chain(closure.report(request.cascade)?).collect();
-    let whole =
-        BTreeSet::from_iter(closure.addresses().filter(|own| !is_part(*own)).filter_map(|own| object_of(own.oid)));
+    let whole = BTreeSet::from_iter(
+        closure.addresses().filter(|candidate| !is_part(*candidate)).filter_map(|address| object_of(address.oid)),
+    );
     let (mut steps, mut narrowed) = (Vec::new(), BTreeSet::new());
     for (place, address) in (0..).zip(closure.addresses()) {
         let Some(entity) = before.entity(address) else { continue };
@@ -232,7 +233,7 @@ pub async fn run(
         steps.push((step, address));
     }
     steps.sort();
-    let parts = closure.addresses().filter(|own| object_of(own.oid).is_some_and(|id| !whole.contains(&id)));
+    let parts = closure.addresses().filter(|candidate| object_of(candidate.oid).is_some_and(|id| !whole.contains(&id)));
     let families = operator_class::remove_members(pending, parts)?;
     for (_, address) in &steps {
         remove(gateway, pending, *address, transaction).await?;
@@ -276,9 +277,9 @@ async fn remove(
     match entity {
         Entity::Table(table) => remove_table(pending, table)?,
         Entity::Column(table, at) => {
-            let kept = Vec::from_iter((0..table.columns.len()).filter(|other| *other != at));
-            pending.put(Arc::new(foreign_key::next(table).with_columns(&kept)));
-            alter::moved_columns(pending, table, &kept);
+            let kept_positions = Vec::from_iter((0..table.columns.len()).filter(|other| *other != at));
+            pending.put(Arc::new(foreign_key::next(table).with_columns(&kept_positions)));
+            alter::moved_columns(pending, table, &kept_positions);
         }
         Entity::Default(table, at) => {
             let mut new = foreign_key::next(table);
@@ -346,7 +347,9 @@ fn remove_part(pending: &mut PendingDdl, object: &Object, part: Address) -> SqlR
         part.class == PG_OPERATOR && other.extension.is_none() && object.others.iter().chain([&object.name]).any(says)
     };
     let linked = catalog.of_kind(ObjectKind::Operator).filter(is_linked).chain([object]);
-    for group in analyzer_catalog::groups(BTreeSet::from_iter(linked.map(|own| own.id)).into_iter(), &catalog)? {
+    for group in
+        analyzer_catalog::groups(BTreeSet::from_iter(linked.map(|linked_table| linked_table.id)).into_iter(), &catalog)?
+    {
         let now = group.kept.names.without(part)?;
         for old in group.ids.iter().filter_map(|id| catalog.object(*id)) {
             match now.object(old.id) {

@@ -120,8 +120,8 @@ impl PendingDdl {
     /// DDL statement works on a copy of the pending changes, while its functions count their writes in the original.
     pub fn keep_fills_of(&mut self, other: &PendingDdl) {
         for (storage_id, count) in &other.fills {
-            let own = self.fills.entry(*storage_id).or_default();
-            *own = (*own).max(*count);
+            let fills = self.fills.entry(*storage_id).or_default();
+            *fills = (*fills).max(*count);
         }
     }
 
@@ -135,7 +135,7 @@ impl PendingDdl {
     pub fn put(&mut self, table: Table) {
         self.expect(table.id);
         Arc::make_mut(&mut self.catalog).put(Arc::clone(&table));
-        self.changes.put.retain(|known| known.id != table.id);
+        self.changes.put.retain(|earlier| earlier.id != table.id);
         self.changes.put.push(table);
     }
     /// The tables that are new or changed since an earlier catalog of the transaction.
@@ -161,7 +161,7 @@ impl PendingDdl {
     }
     /// Schedules the entries of a dropped index for deletion. `index` is (the table's storage id, the index id).
     pub fn discard_index(&mut self, index: (u32, u32)) {
-        match self.unpublished_indexes.iter().position(|known| *known == index) {
+        match self.unpublished_indexes.iter().position(|index_id| *index_id == index) {
             Some(at) => self.discarded_indexes.push(self.unpublished_indexes.remove(at)),
             None => self.changes.dropped_indexes.push(index),
         }
@@ -170,7 +170,7 @@ impl PendingDdl {
     pub fn drop(&mut self, table: &Table) {
         self.expect(table.id);
         Arc::make_mut(&mut self.catalog).remove(table.id);
-        self.changes.put.retain(|known| known.id != table.id);
+        self.changes.put.retain(|earlier| earlier.id != table.id);
         if !self.created.contains(&table.id) {
             self.changes.dropped.push(Arc::clone(table));
         }
@@ -199,13 +199,13 @@ impl PendingDdl {
             self.changes.ended_values.push(old.value_id);
         }
         Arc::make_mut(&mut self.catalog).put_sequence(Arc::clone(&new));
-        self.changes.put_sequences.retain(|known| known.id != new.id);
+        self.changes.put_sequences.retain(|sequence| sequence.id != new.id);
         self.changes.put_sequences.push(new);
     }
     /// Drops a sequence.
     pub fn drop_sequence(&mut self, sequence: &Sequence) {
         Arc::make_mut(&mut self.catalog).remove_sequence(sequence.id);
-        self.changes.put_sequences.retain(|known| known.id != sequence.id);
+        self.changes.put_sequences.retain(|candidate| candidate.id != sequence.id);
         self.changes.ended_values.push(sequence.value_id);
         self.drop_parts(sequence.id);
         if !self.created_sequences.contains(&sequence.id) {
@@ -222,10 +222,10 @@ impl PendingDdl {
             match self.catalog.object(object.id) {
                 None => self.created_objects.push(object.id),
                 Some(_) if self.created_objects.contains(&object.id) => {}
-                Some(known) => _ = self.changes.expected.entry(known.id).or_insert(known.version),
+                Some(known_object) => _ = self.changes.expected.entry(known_object.id).or_insert(known_object.version),
             }
             self.changes.namesakes.extend(self.catalog.namesakes(&object).chain([object.id]));
-            self.changes.put_objects.retain(|known| known.id != object.id);
+            self.changes.put_objects.retain(|candidate| candidate.id != object.id);
             self.changes.put_objects.push(Arc::clone(&object));
             Arc::make_mut(&mut self.catalog).put_object(object);
         }
@@ -236,7 +236,7 @@ impl PendingDdl {
         if Arc::make_mut(&mut self.catalog).remove_object(id).is_none() {
             return;
         }
-        self.changes.put_objects.retain(|known| known.id != id);
+        self.changes.put_objects.retain(|object| object.id != id);
         if !self.created_objects.contains(&id) {
             self.changes.dropped_objects.push(id);
         }
@@ -271,16 +271,16 @@ impl PendingDdl {
     }
     /// Records a table's descriptor at its first change, so that the commit can detect and merge a concurrent change.
     fn expect(&mut self, table: u32) {
-        if let (Some(known), false) = (self.catalog.by_id(table), self.created.contains(&table))
+        if let (Some(descriptor), false) = (self.catalog.by_id(table), self.created.contains(&table))
             && let Entry::Vacant(expected) = self.changes.expected.entry(table)
         {
-            expected.insert(known.version);
-            self.changes.base_tables.insert(table, Arc::clone(known));
+            expected.insert(descriptor.version);
+            self.changes.base_tables.insert(table, Arc::clone(descriptor));
         }
     }
     fn discard(&mut self, storage_id: u32) {
         if self.unpublished.contains(&storage_id) {
-            self.unpublished.retain(|known| *known != storage_id);
+            self.unpublished.retain(|candidate| *candidate != storage_id);
             self.discarded.push(storage_id);
         } else {
             self.changes.garbage.push(storage_id);

@@ -57,7 +57,8 @@ pub fn online(statement: &Ddl, catalog: &CatalogSnapshot) -> Option<u32> {
     let is_cast =
         using.as_ref().is_none_or(|using| matches!(&using.form, ExpressionForm::ColumnCast(cast) if cast == name));
     // Keys under a nondeterministic collation do not contain their texts.
-    let merges = table.key.iter().any(|at| table.columns[*at].collator.is_some_and(|own| !own.is_deterministic()));
+    let merges =
+        table.key.iter().any(|at| table.columns[*at].collator.is_some_and(|collator| !collator.is_deterministic()));
     let keeps_keys = !merges && ((is_cast && collation.is_none()) || !table.key.contains(&table.position(name)?));
     // An online rewrite copies concurrent changes outside of any session. So no constraint or index expression may need
     // a session for its evaluation.
@@ -227,7 +228,7 @@ impl<'a> Locks<'a> {
         while let Some(table) = reached.get(at).copied().filter(|_| cascade) {
             at += 1;
             for child in table.family.referrers.iter().filter_map(|id| self.catalog.by_id(*id)) {
-                if !reached.iter().any(|known| known.id == child.id) {
+                if !reached.iter().any(|candidate| candidate.id == child.id) {
                     reached.push(child);
                     self.add(child.id, Mode::AccessExclusive);
                 }
@@ -268,7 +269,8 @@ impl<'a> Locks<'a> {
                     // The descriptors of the partition and of all tables above it may change.
                     let catalog = self.catalog;
                     let partition = catalog.table_of_index(other.schema.as_deref(), &other.name);
-                    let chain = Vec::from_iter(partition.into_iter().flat_map(|own| catalog.upwards(own.id)));
+                    let chain =
+                        Vec::from_iter(partition.into_iter().flat_map(|partition| catalog.upwards(partition.id)));
                     chain.into_iter().rev().for_each(|member| self.add(member.id, Mode::ShareUpdateExclusive));
                 }
                 AlterAction::AlterColumn(name, change) => {

@@ -48,7 +48,7 @@ impl DdlSavepoint {
         last: Option<&DdlSavepoint>,
     ) -> SqlResult<Self> {
         let Some(pending) = pending else { return Ok(DdlSavepoint::default()) };
-        if let Some(last) = last.filter(|last| last.pending.as_ref().is_some_and(|known| Arc::ptr_eq(known, pending))) {
+        if let Some(last) = last.filter(|last| last.pending.as_ref().is_some_and(|saved| Arc::ptr_eq(saved, pending))) {
             return Ok(last.clone());
         }
         let snapshot = match pending.unpublished.is_empty() {
@@ -68,11 +68,11 @@ impl DdlSavepoint {
         gateway: &Arc<Gateway>,
         now: Option<&PendingDdl>,
     ) -> SqlResult<(Option<PendingDdl>, Vec<StorageMove>)> {
-        let (Some(kept), Some(now)) = (&self.pending, now) else { return Ok((None, Vec::new())) };
-        let mut restored = PendingDdl::clone(kept);
+        let (Some(saved), Some(now)) = (&self.pending, now) else { return Ok((None, Vec::new())) };
+        let mut restored = PendingDdl::clone(saved);
         restored.fills = now.fills.clone();
         let mut moves = Vec::new();
-        for from in kept.filled_since(now) {
+        for from in saved.filled_since(now) {
             let to = gateway.new_ids(1).await?;
             gateway.note_garbage(garbage::Garbage::Storage(to)).await?;
             moves.push((from, to));
@@ -140,13 +140,13 @@ impl PendingDdl {
 
     /// Returns the data to delete on a rollback to the earlier state `kept`: the storage ids (key prefixes) of the
     /// tables created since, and the indexes built since on existing tables.
-    pub fn made_since(&self, kept: Option<&PendingDdl>) -> (Vec<u32>, Vec<(u32, u32)>) {
+    pub fn made_since(&self, kept_pending: Option<&PendingDdl>) -> (Vec<u32>, Vec<(u32, u32)>) {
         let all = |pending: &PendingDdl| -> BTreeSet<u32> {
             pending.unpublished.iter().chain(&pending.discarded).copied().collect()
         };
         let all_indexes =
             |pending: &PendingDdl| [&pending.unpublished_indexes[..], &pending.discarded_indexes].concat();
-        let (storage, indexes) = kept.map(|kept| (all(kept), all_indexes(kept))).unwrap_or_default();
+        let (storage, indexes) = kept_pending.map(|saved| (all(saved), all_indexes(saved))).unwrap_or_default();
         let index = |index: &(u32, u32)| !indexes.contains(index);
         (all(self).difference(&storage).copied().collect(), all_indexes(self).into_iter().filter(index).collect())
     }
@@ -168,13 +168,13 @@ mod tests {
 
     #[test]
     fn only_what_was_written_since_moves() {
-        let mut kept = pending(&[100, 101]);
-        kept.fill(100);
-        let mut now = kept.clone();
-        assert!(kept.filled_since(&now).is_empty());
+        let mut saved = pending(&[100, 101]);
+        saved.fill(100);
+        let mut now = saved.clone();
+        assert!(saved.filled_since(&now).is_empty());
         now.fill(101);
-        assert_eq!(kept.filled_since(&now), [101]);
-        let mut restored = kept.clone();
+        assert_eq!(saved.filled_since(&now), [101]);
+        let mut restored = saved.clone();
         restored.move_storage(101, 102);
         assert_eq!(
             (&restored.unpublished[..], &restored.discarded[..], &restored.changes.garbage[..]),
@@ -186,19 +186,19 @@ mod tests {
 
     #[test]
     fn what_nobody_goes_back_to_is_garbage() {
-        let kept = pending(&[100]);
-        let mut now = kept.clone();
+        let saved = pending(&[100]);
+        let mut now = saved.clone();
         let table = Arc::clone(now.catalog.by_id(1000).expect("it was created"));
         now.drop(&table);
         now.create(Arc::new(TableDescriptor { id: 2000, storage_id: 200, name: "u".into(), ..(*table).clone() }));
         now.unpublished_indexes.push((5, 6));
-        assert_eq!(now.made_since(Some(&kept)), (vec![200], vec![(5, 6)]));
+        assert_eq!(now.made_since(Some(&saved)), (vec![200], vec![(5, 6)]));
         assert_eq!(now.made_since(None), (vec![100, 200], vec![(5, 6)]));
-        assert_eq!(kept.made_since(Some(&now)), (Vec::new(), Vec::new()));
+        assert_eq!(saved.made_since(Some(&now)), (Vec::new(), Vec::new()));
         now.discard_index((5, 6));
         now.discard_index((5, 7));
         assert_eq!((&now.discarded_indexes[..], &now.changes.dropped_indexes[..]), (&[(5, 6)][..], &[(5, 7)][..]));
-        assert_eq!(now.made_since(Some(&kept)).1, [(5, 6)]);
+        assert_eq!(now.made_since(Some(&saved)).1, [(5, 6)]);
     }
 
     #[test]

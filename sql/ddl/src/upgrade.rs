@@ -29,10 +29,10 @@ enum Step {
 /// the others have been upgraded.
 pub fn upgrade_definitions(gateway: &Gateway) -> BoxFuture<'_, SqlResult<()>> {
     Box::pin(async move {
-        let known = gateway.known_catalog();
-        let has_unbound = known.has_unbound();
+        let catalog = gateway.known_catalog();
+        let has_unbound = catalog.has_unbound();
         let is_old = |id: &u32| has_unbound || !partition_constraint::missing(&gateway.known_database(*id)).is_empty();
-        let databases = Vec::from_iter(known.databases().map(|database| database.id).filter(is_old));
+        let databases = Vec::from_iter(catalog.databases().map(|database| database.id).filter(is_old));
         let mut result = Ok(());
         for database in databases {
             for attempt in 1..=ATTEMPTS {

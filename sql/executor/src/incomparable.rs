@@ -60,10 +60,10 @@ impl IncomparableKeys {
         if !key.clone().any(|(order, value)| order.has_anonymous_rows || matches!(value, Value::Record(_))) {
             return Ok(());
         }
-        let known = self.0.get_or_insert_with(|| RowKeys::new(execution));
+        let keys = self.0.get_or_insert_with(|| RowKeys::new(execution));
         let key = Vec::from_iter(key);
-        known.check_types(sort, &key, execution)?;
-        known.check_order(sort, &key, execution)
+        keys.check_types(sort, &key, execution)?;
+        keys.check_order(sort, &key, execution)
     }
 }
 
@@ -116,7 +116,7 @@ impl RowKeys {
             }
         }
         for field in fields {
-            let typed = |of: u32| [&bytes[..field.offset], &of.to_le_bytes()].concat();
+            let typed = |type_oid: u32| [&bytes[..field.offset], &type_oid.to_le_bytes()].concat();
             for other in self.field_types.iter().filter(|other| **other != field.type_oid) {
                 if self.typed_prefixes.contains(&typed(*other))? {
                     return Err(eval::dissimilar_fields(*other, field).into());

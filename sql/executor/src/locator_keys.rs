@@ -29,7 +29,7 @@ impl LocatorKeys {
     /// Records that the row with the `ctid` `locator` has the storage key `key`.
     pub fn insert(&mut self, locator: Locator, key: &[u8]) -> SqlResult<()> {
         let (prefix, values) = key.split_at_checked(PREFIX_LEN).unwrap_or_default();
-        if !self.get(locator, prefix)?.iter().any(|known| known == key) {
+        if !self.get(locator, prefix)?.iter().any(|candidate| candidate == key) {
             self.numbers.insert((locator, self.keys.len()));
             self.keys.push(values)?;
         }

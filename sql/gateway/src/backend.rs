@@ -289,8 +289,8 @@ impl Backends {
     }
 
     /// Returns the number of sessions for which `wanted` is true.
-    pub fn count(&self, wanted: impl Fn(&Backend) -> bool) -> usize {
-        self.all.lock().values().filter(|backend| wanted(backend)).count()
+    pub fn count(&self, is_wanted: impl Fn(&Backend) -> bool) -> usize {
+        self.all.lock().values().filter(|backend| is_wanted(backend)).count()
     }
 
     /// Ends every session with 57P01.
@@ -416,8 +416,8 @@ impl Backend {
         activity.full_query.shrink_to(MAX_QUERY_BYTES);
         activity.full_query.push_str(query);
         activity.query.clear();
-        let shown = pg::without_passwords(&query[..query.floor_char_boundary(MAX_QUERY_BYTES)]);
-        activity.query.extend_from_slice(shown.as_bytes());
+        let redacted = pg::without_passwords(&query[..query.floor_char_boundary(MAX_QUERY_BYTES)]);
+        activity.query.extend_from_slice(redacted.as_bytes());
         activity.query_started_us = now_us;
         activity.go_to(SessionState::Active, now_us);
     }

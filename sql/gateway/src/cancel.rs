@@ -181,9 +181,9 @@ impl CancelToken {
         self.0.wake.notify_waiters();
     }
     /// Asks the session to terminate with this error, and cancels its running statement.
-    pub fn terminate(&self, why: SqlError) {
+    pub fn terminate(&self, error: SqlError) {
         // Only the first reason is kept.
-        let _ = self.0.terminated.set(why);
+        let _ = self.0.terminated.set(error);
         self.cancel();
     }
     /// Terminates the session with 08006, because its client is gone.

@@ -140,7 +140,7 @@ impl Gateway {
         let storage = storage_ids.into_iter().map(Garbage::Storage);
         let indexes = indexes.into_iter().map(|(storage_id, index)| Garbage::Index(storage_id, index));
         let published: Vec<Garbage> =
-            storage.chain(indexes).filter(|own| self.garbage().unpublished.remove(own)).collect();
+            storage.chain(indexes).filter(|id| self.garbage().unpublished.remove(id)).collect();
         if published.is_empty() {
             return;
         }

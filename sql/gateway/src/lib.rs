@@ -247,9 +247,9 @@ impl Gateway {
     }
 
     /// Whether another session has begun a statement within the last 20 ms.
-    pub fn is_busy_beside(&self, own: &Backend) -> bool {
+    pub fn is_busy_beside(&self, backend: &Backend) -> bool {
         let since_us = self.now_us().saturating_sub(20_000);
-        self.backends.count(|other| other.pid != own.pid && other.has_begun_since(since_us)) > 0
+        self.backends.count(|other| other.pid != backend.pid && other.has_begun_since(since_us)) > 0
     }
 
     /// Ends every session with 57P01.

@@ -146,8 +146,8 @@ impl Channels {
         self.forget_later(first, last);
         if !self.state.lock().listeners.is_empty() {
             let mut seen = self.seen.subscribe();
-            let told = seen.wait_for(|seen| seen.is_none_or(|seen| seen >= last)).map(|_| ());
-            select(std::pin::pin!(told), self.config.clock.sleep(OWN_PATIENCE)).await;
+            let delivered = seen.wait_for(|seen| seen.is_none_or(|seen| seen >= last)).map(|_| ());
+            select(std::pin::pin!(delivered), self.config.clock.sleep(OWN_PATIENCE)).await;
         }
     }
 
@@ -233,10 +233,10 @@ impl Channels {
     }
 
     /// Terminates all listening sessions, because they have missed notifications.
-    fn lose(&self, why: &SqlError) {
+    fn lose(&self, error: &SqlError) {
         let mut state = self.state.lock();
         for (_, (backend, _)) in std::mem::take(&mut state.listeners) {
-            backend.cancel.terminate(why.clone());
+            backend.cancel.terminate(error.clone());
         }
     }
 }

@@ -30,8 +30,8 @@ impl SeenCatalogs {
             seen.private = true;
             return Arc::new(seen);
         }
-        if let Some(known) = self.0.lock().get(&searched).filter(|known| known.version == catalog.version) {
-            return Arc::clone(known);
+        if let Some(cached) = self.0.lock().get(&searched).filter(|cached| cached.version == catalog.version) {
+            return Arc::clone(cached);
         }
         let seen = Arc::new(catalog.seen_from(searched.clone()));
         self.0.lock().push(searched, Arc::clone(&seen));

@@ -134,11 +134,11 @@ impl Pools {
             if pool.take(&mut values, count) {
                 break;
             }
-            let wanted = pool.waiting.load(Ordering::Relaxed).max(count as u64) - values.len() as u64;
-            let wanted = wanted.max(sequence.options.cache as u64).min(MAX_RESERVED);
+            let reserve_count = pool.waiting.load(Ordering::Relaxed).max(count as u64) - values.len() as u64;
+            let reserve_count = reserve_count.max(sequence.options.cache as u64).min(MAX_RESERVED);
             let is_busy = rate.record(self.client.recent_timestamp(BUSY_INTERVAL / 4).await?.physical_ms());
             let spare = if is_busy && sequence.options.cache == 1 { SPARE_VALUES } else { 0 };
-            let block = store::reserve_with_spare(&self.client, sequence, wanted, spare).await?;
+            let block = store::reserve_with_spare(&self.client, sequence, reserve_count, spare).await?;
             pool.values.lock().extend(block.values());
         }
         Ok(values)
@@ -192,8 +192,9 @@ struct SessionValues {
 
 impl SessionValues {
     fn ahead_of(&mut self, sequence: &Sequence) -> Option<&mut VecDeque<i64>> {
-        let (known, values) = self.ahead.get_mut(&sequence.id)?;
-        ((known.value_id, &known.options) == (sequence.value_id, &sequence.options)).then_some(values)
+        let (cached_sequence, values) = self.ahead.get_mut(&sequence.id)?;
+        ((cached_sequence.value_id, &cached_sequence.options) == (sequence.value_id, &sequence.options))
+            .then_some(values)
     }
 }
 
@@ -244,9 +245,9 @@ impl Sequences {
             let timeout = *self.lock_timeout.lock();
             let ask =
                 TableLockRequest { wait: true, timeout, label: Bytes::from(format!("sequence {}", sequence.name)) };
-            let wanted = WeakLockRequest { table: sequence.id, mode, held: fence.held(sequence.id) };
+            let request = WeakLockRequest { table: sequence.id, mode, held: fence.held(sequence.id) };
             fence.wants(Some((sequence.id, mode)));
-            let waited = Box::pin(tables.wait(&txn, wanted, &ask)).await;
+            let waited = Box::pin(tables.wait(&txn, request, &ask)).await;
             fence.wants(None);
             waited?;
         }

@@ -100,19 +100,19 @@ pub async fn fetch(client: &kv::Client) -> SqlResult<Vec<StatementStatus>> {
     let mut all = BTreeMap::<Key, StatementStatus>::new();
     for status in answers.into_iter().flat_map(|answer| answer.statements) {
         let key = (status.role_oid, status.database_oid, status.query_id);
-        all.entry(key).and_modify(|known| merge(known, &status)).or_insert(status);
+        all.entry(key).and_modify(|entry| merge(entry, &status)).or_insert(status);
     }
     Ok(all.into_values().collect())
 }
 
 /// Adds the statistics `more` to `known`. Mean and variance are combined by the numerically stable formula of Chan,
 /// Golub and LeVeque (1979).
-fn merge(known: &mut StatementStatus, more: &StatementStatus) {
-    let (before, added, distance) = (known.calls as f64, more.calls as f64, more.mean_ms - known.mean_ms);
-    known.squares += more.squares + distance * distance * before * added / (before + added);
-    known.mean_ms += distance * added / (before + added);
-    (known.min_ms, known.max_ms) = (known.min_ms.min(more.min_ms), known.max_ms.max(more.max_ms));
-    (known.calls, known.rows) = (known.calls + more.calls, known.rows + more.rows);
+fn merge(status: &mut StatementStatus, more: &StatementStatus) {
+    let (before, added, distance) = (status.calls as f64, more.calls as f64, more.mean_ms - status.mean_ms);
+    status.squares += more.squares + distance * distance * before * added / (before + added);
+    status.mean_ms += distance * added / (before + added);
+    (status.min_ms, status.max_ms) = (status.min_ms.min(more.min_ms), status.max_ms.max(more.max_ms));
+    (status.calls, status.rows) = (status.calls + more.calls, status.rows + more.rows);
 }
 
 #[cfg(test)]

@@ -45,9 +45,9 @@ impl Writers {
         };
         // A transaction that was first reported without a start timestamp (0) may have one by now, so match it by its
         // session's process id.
-        let known = |(pid, _): &Writer| there.contains(&(*pid, 0));
+        let is_present = |(pid, _): &Writer| there.contains(&(*pid, 0));
         let still: BTreeSet<Writer> =
-            now.iter().filter(|writer| there.contains(writer) || known(writer)).copied().collect();
+            now.iter().filter(|writer| there.contains(writer) || is_present(writer)).copied().collect();
         *there = still;
     }
 
@@ -64,18 +64,18 @@ impl Writers {
 }
 
 fn has_mode(used: &TableUse, mode: Mode) -> bool {
-    Modes::from_bits(used.modes as u8).iter().any(|own| own == mode)
+    Modes::from_bits(used.modes as u8).iter().any(|modes| modes == mode)
 }
 
 impl Gateway {
     /// Waits until the transactions that currently write `table`, on any node, have ended. `waiter` is the caller's
     /// transaction, which has locked the table. Fails with 40P01 on a deadlock, and 55P03 at the lock timeout.
-    pub async fn writers_ended(&self, table: u32, waiter: Option<&Txn>, ask: &TableLockRequest) -> SqlResult<()> {
+    pub async fn writers_ended(&self, table: u32, waiter: Option<&Txn>, request: &TableLockRequest) -> SqlResult<()> {
         if self.plant().has(Planted::IgnoreWriters) {
             return Ok(());
         }
         let writes = |used: &TableUse| used.table == table && has_mode(used, Mode::RowExclusive);
-        self.holders_ended(writes, (waiter, table), ask).await
+        self.holders_ended(writes, (waiter, table), request).await
     }
 
     /// Waits until all nodes know this node's catalog, and the transactions that then write, truncate or
@@ -85,20 +85,20 @@ impl Gateway {
         &self,
         database: u32,
         (pid, waiter): (u32, Option<&Txn>),
-        ask: &TableLockRequest,
+        request: &TableLockRequest,
     ) -> SqlResult<()> {
         let all = self.known_catalog();
         self.config().pd.publish_catalog(all.version, Bytes::new()).await?;
         if let Some(waiter) = waiter {
-            waiter.lock_rows(&[record::queue_key(NO_TABLE)], &ask.row_lock(kv::RowLockMode::KeyShare)).await?;
+            waiter.lock_rows(&[record::queue_key(NO_TABLE)], &request.row_lock(kv::RowLockMode::KeyShare)).await?;
         }
-        let own = all.of_database(database);
+        let database_catalog = all.of_database(database);
         let writes = |used: &TableUse| {
             let is_writer = has_mode(used, Mode::RowExclusive) || has_mode(used, Mode::AccessExclusive);
             // An uncommitted table may belong to any database.
-            is_writer && used.pid != pid && (own.has(used.table) || !all.has(used.table))
+            is_writer && used.pid != pid && (database_catalog.has(used.table) || !all.has(used.table))
         };
-        self.holders_ended(writes, (waiter, NO_TABLE), ask).await?;
+        self.holders_ended(writes, (waiter, NO_TABLE), request).await?;
         // A lock that a leader change has lost would fail the commit, and the repeated statement would find its own slot.
         if let Some(waiter) = waiter {
             waiter.give_up_rows(&[record::queue_key(NO_TABLE)]).await;
@@ -108,10 +108,10 @@ impl Gateway {
 
     /// Waits until the transactions that currently lock `table` in any mode have ended. `waiter` is the caller's
     /// transaction, which has not locked the table.
-    pub async fn users_ended(&self, table: u32, waiter: &Txn, ask: &TableLockRequest) -> SqlResult<()> {
-        waiter.lock_rows(&[record::queue_key(NO_TABLE)], &ask.row_lock(kv::RowLockMode::KeyShare)).await?;
+    pub async fn users_ended(&self, table: u32, waiter: &Txn, request: &TableLockRequest) -> SqlResult<()> {
+        waiter.lock_rows(&[record::queue_key(NO_TABLE)], &request.row_lock(kv::RowLockMode::KeyShare)).await?;
         let locks = |used: &TableUse| used.table == table && !Modes::from_bits(used.modes as u8).is_empty();
-        self.holders_ended(locks, (Some(waiter), NO_TABLE), ask).await
+        self.holders_ended(locks, (Some(waiter), NO_TABLE), request).await
     }
 
     /// Waits until the transactions that currently hold a table lock that `matters` have ended.
@@ -122,19 +122,19 @@ impl Gateway {
         &self,
         matters: impl Fn(&TableUse) -> bool,
         (waiter, queue): (Option<&Txn>, u32),
-        ask: &TableLockRequest,
+        request: &TableLockRequest,
     ) -> SqlResult<()> {
         let (clock, key) = (&self.config().clock, record::queue_key(queue));
-        let until = ask.until(&**clock);
+        let until = request.until(&**clock);
         let (mut writers, mut pause) = (Writers::default(), FIRST_PAUSE);
         loop {
             // List the live gateways first, then ask them for their table locks. A gateway that starts in between need
             // not be waited for, because it starts with the newest catalog.
             let live = self.config().pd.live_gateways().await?;
-            let own = (self.id(), self.uses());
+            let local_uses = (self.id(), self.uses());
             let others =
                 self.client().gateways().await?.into_iter().map(|(_, answer)| (answer.gateway_id, answer.uses));
-            for (gateway, uses) in others.filter(|(gateway, _)| *gateway != own.0).chain([own.clone()]) {
+            for (gateway, uses) in others.filter(|(gateway, _)| *gateway != local_uses.0).chain([local_uses.clone()]) {
                 let holds = |used: &&TableUse| !used.waits && matters(used);
                 writers.answered(gateway, uses.iter().filter(holds).map(|used| (used.pid, used.transaction)).collect());
             }
@@ -147,7 +147,7 @@ impl Gateway {
             let in_the_way = writers.transactions();
             let behind = async {
                 match waiter.filter(|_| !in_the_way.is_empty()) {
-                    Some(txn) => txn.wait_behind(&key, &in_the_way, &ask.label).await,
+                    Some(txn) => txn.wait_behind(&key, &in_the_way, &request.label).await,
                     None => std::future::pending().await,
                 }
             };

@@ -98,8 +98,8 @@ impl Graph {
     /// Returns the node with this vector, and adds it if there is none. `None` if the vector cannot be a point.
     fn node_of(&mut self, vector: &[u8]) -> Result<Option<usize>, String> {
         let hash = self.nodes.hasher().hash_one(vector);
-        if let Some(known) = self.nodes.get(&hash) {
-            return Ok(Some(*known));
+        if let Some(node) = self.nodes.get(&hash) {
+            return Ok(Some(*node));
         }
         let Some((point, coordinates)) = self.space.point(vector).zip(self.space.coordinates(vector)) else {
             return Ok(None);
@@ -108,7 +108,7 @@ impl Graph {
         self.nodes.insert(hash, number);
         self.keys.push(Vec::with_capacity(1));
         let weight = 1.0 / self.keys.len() as f32;
-        self.centre.iter_mut().zip(&coordinates).for_each(|(mean, own)| *mean += (own - *mean) * weight);
+        self.centre.iter_mut().zip(&coordinates).for_each(|(mean, coordinate)| *mean += (coordinate - *mean) * weight);
         self.unlinked.push(UnlinkedNode { number, point, coordinates });
         self.link_least_central().map(|()| Some(number))
     }
@@ -147,12 +147,17 @@ impl Graph {
     }
 
     /// Returns at least the `wanted` nearest linked nodes that pass `test`, by comparing all of them.
-    fn compare_all(&self, query: &[u8], wanted: usize, test: &dyn Fn(usize) -> bool) -> Result<Vec<Match>, String> {
-        let mut ranked = wanted;
+    fn compare_all(
+        &self,
+        query: &[u8],
+        result_count: usize,
+        test: &dyn Fn(usize) -> bool,
+    ) -> Result<Vec<Match>, String> {
+        let mut ranked = result_count;
         while ranked <= MAX_RANKED {
             let mut found = self.linked.exact_search(query, ranked).map(matches).map_err(|error| error.to_string())?;
             found.retain(|(_, node)| test(*node));
-            if found.len() >= wanted || ranked >= self.linked.size() {
+            if found.len() >= result_count || ranked >= self.linked.size() {
                 return Ok(found);
             }
             ranked *= 4;
@@ -212,9 +217,9 @@ impl VectorGraph for Graph {
         // USearch gives a node fewer links than pgvector does. To reach its recall, keep 1.5 times the candidates.
         let breadth = search.breadth.saturating_add(search.breadth / 2);
         let (count, breadth) = (search.count as usize, breadth.max(search.count) as usize);
-        let mut wanted = 2 * count + SPARE_ENTRIES;
+        let mut result_count = 2 * count + SPARE_ENTRIES;
         let mut nodes = if breadth > MAX_BREADTH {
-            self.compare_all(&query, wanted, &has_keys)?
+            self.compare_all(&query, result_count, &has_keys)?
         } else if accepts.is_some() || self.live_nodes < self.keys.len() {
             self.follow_links(&query, breadth, Some(&has_keys))?
         } else {
@@ -224,9 +229,9 @@ impl VectorGraph for Graph {
         nodes.sort_by(|left, right| left.0.total_cmp(&right.0));
         let mut found = Vec::new();
         for (_, node) in nodes {
-            let keys = Vec::from_iter(keys_at(node).take(count.min(wanted)));
+            let keys = Vec::from_iter(keys_at(node).take(count.min(result_count)));
             if !keys.is_empty() {
-                wanted -= keys.len();
+                result_count -= keys.len();
                 found.push((keys, self.value_at(node)?));
             }
         }

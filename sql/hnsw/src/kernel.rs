@@ -10,8 +10,8 @@ const HALF_SCALE: f32 = f32::from_bits((127 + 112) << 23);
 
 /// Sums `term` over the elements of two values of type `vector` or `halfvec`, given in their binary format.
 #[inline(always)]
-pub(crate) fn sum(of: VectorType, left: &[u8], right: &[u8], term: impl Fn(f32, f32) -> f32) -> f32 {
-    if of == VectorType::Halfvec {
+pub(crate) fn sum(vector_type: VectorType, left: &[u8], right: &[u8], term: impl Fn(f32, f32) -> f32) -> f32 {
+    if vector_type == VectorType::Halfvec {
         sum_of(left.as_chunks::<2>().0, right.as_chunks::<2>().0, |a, b| term(half(a), half(b)))
     } else {
         let single = f32::from_be_bytes;

@@ -298,7 +298,7 @@ impl<'a> Runtime<'a> {
             return self
                 .namespace_of(self.session_snapshot.schemas.iter().find(|schema| schema.starts_with("pg_temp_"))?);
         }
-        let fixed = FIXED_SCHEMAS.iter().find(|(known, _)| *known == name).map(|(_, oid)| *oid);
+        let fixed = FIXED_SCHEMAS.iter().find(|(candidate, _)| *candidate == name).map(|(_, oid)| *oid);
         fixed.or_else(|| self.names()?.catalog().schema_by_name(name).map(|schema| schema.oid))
     }
 }
@@ -417,28 +417,36 @@ impl rupg_func::Session for Runtime<'_> {
     fn warn(&self, warning: Error) {
         self.host.notice(warning);
     }
-    fn call_function(&self, function: u32, types: &[u32], gives: u32, arguments: &[Value]) -> Result<Vec<Value>> {
+    fn call_function(&self, function: u32, types: &[u32], result_type: u32, arguments: &[Value]) -> Result<Vec<Value>> {
         if overrides::is_own(function) {
-            let call = rupg_func::Call { session: self, args: types, ret: gives, variadic: false, want: None };
+            let call = rupg_func::Call { session: self, args: types, ret: result_type, variadic: false, want: None };
             let map_to_xml = |name: &str| self.functions.ok_or_else(no_functions)?.map_to_xml(self, name, arguments);
             let around = CallEnvironment { env: self, names: self.names(), host: self.host, map_to_xml: &map_to_xml };
             return thread_types::restoring(|| overrides::call(&call, function, arguments, &around));
         }
-        self.functions.ok_or_else(no_functions)?.values(self, function, (types, gives), arguments)
+        self.functions.ok_or_else(no_functions)?.values(self, function, (types, result_type), arguments)
     }
 }
 
 impl crate::parse::plpgsql::BodyEnv for Runtime<'_> {
-    fn named_collation(&self, name: &[String], of: u32) -> Result<u32> {
-        let names = self.names().filter(|names| names.type_collation(of).is_some());
-        let names = names.ok_or_else(|| crate::catalog::collations::not_collatable(of))?;
-        names.find_collation(name, &rupg_func::Session::schemas(self)).map(|own| own.oid)
+    fn named_collation(&self, name: &[String], type_oid: u32) -> Result<u32> {
+        let names = self.names().filter(|names| names.type_collation(type_oid).is_some());
+        let names = names.ok_or_else(|| crate::catalog::collations::not_collatable(type_oid))?;
+        names.find_collation(name, &rupg_func::Session::schemas(self)).map(|collation| collation.oid)
     }
     fn column_collation(&self, table: u32, column: &str) -> Option<u32> {
         let names = self.names()?;
-        let (at, own) =
-            names.catalog().relation(table)?.columns.iter().enumerate().find(|(_, own)| own.name == column)?;
-        names.column_collation((table, at), own.ty).map(|own| own.oid).filter(|own| *own != crate::collation::DEFAULT)
+        let (at, column_row) = names
+            .catalog()
+            .relation(table)?
+            .columns
+            .iter()
+            .enumerate()
+            .find(|(_, candidate)| candidate.name == column)?;
+        names
+            .column_collation((table, at), column_row.ty)
+            .map(|collation| collation.oid)
+            .filter(|collation_oid| *collation_oid != crate::collation::DEFAULT)
     }
     fn system_table(&self, name: &str) -> Option<usize> {
         crate::relations::place(crate::relations::PG_CATALOG, name)

@@ -107,15 +107,15 @@ pub fn base_type(oid: u32) -> u32 {
 
 /// Returns an expression's volatility, and whether it needs the session.
 pub fn behaviour(expr: &Expr) -> (Volatility, bool) {
-    let own = match &expr.kind {
+    let own_properties = match &expr.kind {
         ExprKind::Func(call) => {
-            function(call.oid).map_or((Volatility::Volatile, true), |known| (known.volatility, known.asks))
+            function(call.oid).map_or((Volatility::Volatile, true), |function| (function.volatility, function.asks))
         }
         ExprKind::SqlValue(_) | ExprKind::CoerceViaIo(..) => (Volatility::Stable, false),
         _ => (Volatility::Immutable, false),
     };
     let inner = expr.children().into_iter().map(behaviour);
-    inner.fold(own, |(volatility, asks), (other, others)| (volatility.max(other), asks || others))
+    inner.fold(own_properties, |(volatility, asks), (other, others)| (volatility.max(other), asks || others))
 }
 
 /// Returns the volatility of the default arguments that an expression's calls of user-defined functions get.
@@ -196,7 +196,7 @@ pub fn gives_others(query: &Query) -> bool {
 pub fn depends_on_order(query: &Query) -> bool {
     let mut is_sensitive = |expr: &Expr, _| {
         let ExprKind::Agg(call) = &expr.kind else { return None };
-        match function(call.oid).map(|known| known.name) {
+        match function(call.oid).map(|function| function.name) {
             Some("count" | "min" | "max" | "bool_and" | "bool_or") => None,
             Some("sum" | "avg") if !matches!(expr.ty, oid::FLOAT4 | oid::FLOAT8) => None,
             _ => Some(()),

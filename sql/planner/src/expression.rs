@@ -108,7 +108,7 @@ pub(crate) fn as_equality(condition: &Expr) -> Option<(&Expr, &Expr, SortOrder)>
 }
 
 fn is_strict(function: u32) -> bool {
-    tree::function(function).is_some_and(|known| known.strict)
+    tree::function(function).is_some_and(|function| function.strict)
 }
 
 /// Returns whether `expr` is certain to be NULL when all columns for which `is_null` returns true are NULL.

@@ -95,12 +95,12 @@ fn resolve(state: &PlannerState, node: &mut Node, needed: &Columns) {
     }
     usage.read.extend(node.key_columns());
     usage.assigned.extend(node.assigned_columns());
-    let mut wanted = needed | &usage.read;
+    let mut required = needed | &usage.read;
     // Visit the inner input before the outer one. The inner side of a nested loop may read outer columns, which the
     // outer side must then output.
     for input in node.inputs_mut().into_iter().rev() {
-        resolve(state, input, &wanted);
-        wanted.extend(&input.outer_columns);
+        resolve(state, input, &required);
+        required.extend(&input.outer_columns);
         usage.read.extend(&input.outer_columns);
         usage.assigned.extend(&input.output);
         usage.is_volatile |= !input.is_repeatable;
@@ -113,8 +113,8 @@ fn resolve(state: &PlannerState, node: &mut Node, needed: &Columns) {
 fn narrow(append: &mut Append, needed: &Columns) {
     let is_read =
         |column: &ColumnId| needed.contains(column) || append.merge_keys.iter().any(|key| key.column == *column);
-    let kept: Vec<usize> = (0..append.columns.len()).filter(|at| is_read(&append.columns[*at])).collect();
+    let kept_positions: Vec<usize> = (0..append.columns.len()).filter(|at| is_read(&append.columns[*at])).collect();
     for columns in append.branches.iter_mut().map(|branch| &mut branch.columns).chain([&mut append.columns]) {
-        *columns = kept.iter().map(|at| columns[*at]).collect();
+        *columns = kept_positions.iter().map(|at| columns[*at]).collect();
     }
 }

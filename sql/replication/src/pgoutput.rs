@@ -204,7 +204,7 @@ struct CachedRelation {
 impl RelationCache {
     fn get(&mut self, storage_id: u32, settings: &OutputSettings) -> SqlResult<Option<&mut CachedRelation>> {
         let cached = match self.by_storage.entry(storage_id) {
-            Entry::Occupied(known) => known.into_mut(),
+            Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(place) => {
                 let mut tables = self.catalog.by_id(storage_id).into_iter().chain(self.catalog.tables());
                 let relation = match tables.find(|table| table.storage_id == storage_id) {
@@ -269,7 +269,7 @@ impl MessageStream {
     /// Sends the announcements of a relation, unless the consumer has them all.
     fn announce(&mut self, cached: &mut CachedRelation) {
         let announcements = &cached.relation.announcements;
-        let is_known = |own: &Announcement| self.announcements.get(&own.table) == Some(own);
+        let is_known = |announcement: &Announcement| self.announcements.get(&announcement.table) == Some(announcement);
         if std::mem::replace(&mut cached.is_announced, true) || announcements.iter().all(is_known) {
             return;
         }

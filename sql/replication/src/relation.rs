@@ -116,11 +116,12 @@ impl Relation {
         settings: &OutputSettings,
     ) -> SqlResult<Option<Self>> {
         let inclusions = inclusions(catalog, table, names)?;
-        let is_target = |ancestor: &&Table| inclusions.iter().any(|(_, own)| own.published_as.id == ancestor.id);
+        let is_target =
+            |ancestor: &&Table| inclusions.iter().any(|(_, inclusion)| inclusion.published_as.id == ancestor.id);
         let Some(target) = catalog.upwards(table.id).filter(is_target).last() else { return Ok(None) };
         // Only the publications that name the topmost table contribute column lists and row filters.
-        let deciding = inclusions.iter().filter(|(_, own)| own.published_as.id == target.id);
-        let deciding = Vec::from_iter(deciding.map(|(publication, own)| (*publication, own.listed)));
+        let deciding = inclusions.iter().filter(|(_, inclusion)| inclusion.published_as.id == target.id);
+        let deciding = Vec::from_iter(deciding.map(|(publication, inclusion)| (*publication, inclusion.listed)));
         let (mut operations, mut old_columns) = (Vec::new(), vec![false; table.columns.len()]);
         for operation in OPERATIONS {
             if inclusions.iter().any(|(publication, _)| publishes(publication, operation)) {
@@ -146,7 +147,7 @@ impl Relation {
         };
         let columns = listed.iter().map(sent).collect::<SqlResult<_>>()?;
         let announced = [target].into_iter().chain(Some(table).filter(|table| table.id != target.id));
-        let announcements = announced.map(|own| announcement(catalog, own, &listed, settings));
+        let announcements = announced.map(|announced_table| announcement(catalog, announced_table, &listed, settings));
         let announcements = announcements.collect::<SqlResult<_>>()?;
         let (oid, codec) = (oids::of(target.id), TableCodec::new(table));
         Ok(Some(Relation { oid, announcements, operations, codec, columns, identity, old_columns }))
@@ -158,7 +159,7 @@ impl Relation {
     }
 
     fn filters(&self, operation: Operation) -> Option<&[Expression]> {
-        self.operations.iter().find(|(own, _)| *own == operation).map(|(_, filters)| &filters[..])
+        self.operations.iter().find(|(candidate, _)| *candidate == operation).map(|(_, filters)| &filters[..])
     }
 
     /// Returns the message for a change of one of the table's rows; `None` if nothing is sent. An UPDATE becomes an
@@ -195,12 +196,12 @@ impl Relation {
     fn passing_row(
         &self,
         stored: Option<&(Bytes, Bytes)>,
-        wanted: Option<&[bool]>,
+        wanted_columns: Option<&[bool]>,
         filters: &[Expression],
     ) -> SqlResult<Option<Vec<Datum>>> {
         let Some((key, value)) = stored else { return Ok(None) };
         let mut row = vec![Datum::Null; self.old_columns.len()];
-        self.codec.decode_into(key, StoredValue::Shared(value), wanted, &mut row)?;
+        self.codec.decode_into(key, StoredValue::Shared(value), wanted_columns, &mut row)?;
         for filter in filters {
             if matches!(filter.eval(&row, &*DEFAULT_SETTINGS)?, Datum::Bool(true)) {
                 return Ok(Some(row));
@@ -248,8 +249,9 @@ fn row_filters(
     publications: &[(&Publication, Option<&PublishedTable>)],
     operation: Operation,
 ) -> SqlResult<Vec<Expression>> {
-    let publishing =
-        publications.iter().filter(|(own, _)| operation != Operation::Truncate && publishes(own, operation));
+    let publishing = publications
+        .iter()
+        .filter(|(publication, _)| operation != Operation::Truncate && publishes(publication, operation));
     let texts: Option<Vec<&str>> = publishing.map(|(_, listed)| (*listed)?.filter.as_deref()).collect();
     texts.into_iter().flatten().map(|text| Expression::check(text, &catalog.saying(table, text))).collect()
 }
@@ -260,7 +262,7 @@ fn column_list<'a>(
     publications: &[(&Publication, Option<&PublishedTable>)],
 ) -> SqlResult<Vec<&'a str>> {
     let names = |listed: Option<&PublishedTable>| {
-        let is_listed = |id: u32| listed.is_none_or(|own| own.columns.is_empty() || own.columns.contains(&id));
+        let is_listed = |id: u32| listed.is_none_or(|listed| listed.columns.is_empty() || listed.columns.contains(&id));
         let columns = table.visible().filter(|(_, column)| column.generated.is_none() && is_listed(column.id));
         Vec::from_iter(columns.map(|(_, column)| column.name.as_str()))
     };
@@ -305,7 +307,7 @@ fn type_message(catalog: &CatalogSnapshot, pg_type: PgType, settings: &OutputSet
     let (base, _) = pg::types::below_domains(pg_type.oid(), -1);
     let row = pg::types::row(base).ok_or_else(|| SqlError::internal(format!("type {base} is not in the catalog")))?;
     let schema = match pg::oids::definer_of_type(base) {
-        Some(id) => catalog.object(id).map(|own| &*own.schema).or_else(|| Some(&*catalog.by_id(id)?.schema)),
+        Some(id) => catalog.object(id).map(|object| &*object.schema).or_else(|| Some(&*catalog.by_id(id)?.schema)),
         None => oids::namespace_name(row.namespace),
     };
     let namespace = settings.name(schema.filter(|name| *name != PG_CATALOG).unwrap_or_default())?.to_owned();

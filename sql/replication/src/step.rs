@@ -59,7 +59,8 @@ pub(crate) struct CatalogVersion {
 impl CatalogVersion {
     fn new(catalog: CatalogSnapshot) -> Arc<Self> {
         let publications = Vec::from_iter(catalog.publications().map(|(object, _)| object));
-        let is_published = |table: &&Table| publications.iter().any(|own| catalog.inclusion(own, table.id).is_some());
+        let is_published =
+            |table: &&Table| publications.iter().any(|publication| catalog.inclusion(publication, table.id).is_some());
         let published = publishable(&catalog).filter(is_published).map(|table| table.storage_id).collect();
         Arc::new(CatalogVersion { catalog, published })
     }
@@ -160,7 +161,7 @@ impl Step {
         for (storage_id, mut commits) in std::mem::take(&mut self.late_commits) {
             // If the table was published again before a commit, its rows have been read already.
             commits.retain(|commit| {
-                let earlier = self.versions.iter().rfind(|(own, _)| own.commit_ts < commit.commit_ts);
+                let earlier = self.versions.iter().rfind(|(version, _)| version.commit_ts < commit.commit_ts);
                 !earlier.map_or(&cursor.version, |(_, version)| version).published.contains(&storage_id)
             });
             let Some((first, last)) = commits.first().zip(commits.last()) else { continue };
@@ -242,7 +243,7 @@ impl Step {
 
     /// Moves `cursor` to the catalog that `commit` found. Returns true if that is another one.
     pub fn reach(&mut self, commit: CommitId, cursor: &mut FeedCursor) -> bool {
-        let passed = self.versions.partition_point(|(own, _)| *own < commit);
+        let passed = self.versions.partition_point(|(version, _)| *version < commit);
         let version = self.versions.drain(..passed).next_back();
         version.map(|(_, version)| cursor.version = version).is_some()
     }

@@ -59,7 +59,7 @@ impl Applier {
         let is_plain = |change: &Change| match change {
             Change::Row(row) => self
                 .mapping(&row.relation, transaction.commit_lsn)
-                .is_ok_and(|own| own.is_none_or(|own| !own.is_observed)),
+                .is_ok_and(|mapping| mapping.is_none_or(|mapping| !mapping.is_observed)),
             Change::Truncate { .. } => false,
         };
         !transaction.is_continued && transaction.end_lsn.is_some() && transaction.changes.iter().all(is_plain)
@@ -74,7 +74,7 @@ impl Applier {
 
     /// Returns the mapping of a remote table; `None` if its changes that commit at `lsn` are not to be applied.
     fn mapping(&mut self, remote: &Arc<RemoteRelation>, lsn: Lsn) -> SqlResult<Option<Arc<Mapping>>> {
-        let mapping = match self.mappings.get(&remote.id).filter(|(known, _)| Arc::ptr_eq(known, remote)) {
+        let mapping = match self.mappings.get(&remote.id).filter(|(candidate, _)| Arc::ptr_eq(candidate, remote)) {
             Some((_, mapping)) => mapping.clone(),
             None => {
                 let table = replication::subscription::local_table(&self.catalog, &remote.schema, &remote.name)?;
@@ -88,7 +88,7 @@ impl Applier {
                 mapping
             }
         };
-        Ok(mapping.filter(|own| self.tables.get(&own.table.id).is_some_and(|first| *first <= lsn)))
+        Ok(mapping.filter(|candidate| self.tables.get(&candidate.table.id).is_some_and(|first| *first <= lsn)))
     }
 
     /// Applies the changes of remote transactions. After an error the session's transaction must be rolled back.
@@ -96,8 +96,9 @@ impl Applier {
         if transactions.first().is_some_and(|first| !first.is_continued) {
             self.missing_rows.0 = 0;
         }
-        let changes =
-            transactions.iter().flat_map(|own| own.changes.iter().map(move |change| (own.commit_lsn, change)));
+        let changes = transactions
+            .iter()
+            .flat_map(|transaction| transaction.changes.iter().map(move |change| (transaction.commit_lsn, change)));
         let changes = Vec::from_iter(changes);
         let mut rest = &changes[..];
         while let Some((lsn, first)) = rest.first() {
@@ -124,7 +125,7 @@ impl Applier {
         for (lsn, change) in changes.iter().take(BATCH_CHANGES) {
             let Change::Row(row) = change else { break };
             let mapping = self.mapping(&row.relation, *lsn).map_err(|error| ApplyError::of_table(error, row))?;
-            let is_observed = mapping.as_ref().is_some_and(|own| own.is_observed);
+            let is_observed = mapping.as_ref().is_some_and(|mapping| mapping.is_observed);
             if is_observed && !used.is_empty() {
                 break;
             }
@@ -142,7 +143,9 @@ impl Applier {
         let mut locks = Vec::new();
         for (row, mapping) in used.values() {
             self.check(mapping, row.operation).map_err(|error| ApplyError::of_table(error, row))?;
-            locks.extend(self.catalog.with_partitions(mapping.table.id).iter().map(|own| (own.id, Mode::RowExclusive)));
+            locks.extend(
+                self.catalog.with_partitions(mapping.table.id).iter().map(|table| (table.id, Mode::RowExclusive)),
+            );
         }
         locks.sort_by_key(|(id, _)| *id);
         locks.dedup();
@@ -159,7 +162,7 @@ impl Applier {
     fn check(&self, mapping: &Mapping, operation: Operation) -> SqlResult<()> {
         mapping::check_privileges(&self.catalog, &mapping.table, operation)?;
         let mut tables = mapping.destinations.values().filter(|_| operation != Operation::Insert);
-        tables.try_for_each(|own| self.catalog.check_replica_identity(own.table(), operation))
+        tables.try_for_each(|table| self.catalog.check_replica_identity(table.table(), operation))
     }
 
     /// Empties the tables that follow the stream. As in PostgreSQL, a remote CASCADE reaches no other local table.

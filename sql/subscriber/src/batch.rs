@@ -86,7 +86,7 @@ impl ApplyError {
         let columns = &change.relation.columns;
         let has_key = columns.iter().any(|column| column.is_key());
         let all = columns.iter().zip(change.old.as_ref().or(change.new.as_ref()).into_iter().flatten());
-        let shown = |data: &ColumnData| -> String {
+        let format_value = |data: &ColumnData| -> String {
             match data.as_str() {
                 Some(value) => value.chars().take(SHOWN_CHARACTERS).collect(),
                 None if data.is_null() => "null".to_owned(),
@@ -95,7 +95,7 @@ impl ApplyError {
         };
         let identifying = all.filter(|(column, _)| column.is_key() || !has_key);
         let (names, values): (Vec<&str>, Vec<String>) =
-            identifying.map(|(column, data)| (&*column.name, shown(data))).unzip();
+            identifying.map(|(column, data)| (&*column.name, format_value(data))).unzip();
         let row = format!("The remote row has ({})=({}).", names.join(", "), values.join(", "));
         let detail = error.detail.as_ref().map_or(row.clone(), |detail| format!("{detail}\n{row}"));
         Self::of_table(error.with_detail(detail), change)
@@ -144,8 +144,8 @@ fn visible_values(table: &TableDescriptor, row: &[Datum]) -> SqlResult<Vec<Value
 }
 
 /// Returns the error for a value that the publisher has left out although it is needed.
-fn value_not_sent(what: &str) -> SqlError {
-    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("publisher did not send {what}"))
+fn value_not_sent(description: &str) -> SqlError {
+    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("publisher did not send {description}"))
         .with_hint("Set REPLICA IDENTITY FULL on the published table and its partitions, and copy the row by hand.")
 }
 
@@ -164,7 +164,7 @@ impl<'a> Batch<'a> {
     /// Applies changes from the beginning of `changes`, and returns their number, which is at least 1. A change without
     /// a mapping is skipped.
     pub fn apply(&mut self, changes: &[(&RowChange, Option<Arc<Mapping>>)]) -> Result<usize, ApplyError> {
-        let (mut writes, mut wanted, mut count) = (Vec::with_capacity(changes.len()), Vec::new(), 0);
+        let (mut writes, mut lock_requests, mut count) = (Vec::with_capacity(changes.len()), Vec::new(), 0);
         for (change, mapping) in changes {
             if let Some(mapping) = mapping {
                 let (destination, write) =
@@ -173,13 +173,13 @@ impl<'a> Batch<'a> {
                 if !Arc::ptr_eq(&self.table(&destination).destination, &destination) {
                     break;
                 }
-                self.plan_read(&destination, &write, &mut wanted);
+                self.plan_read(&destination, &write, &mut lock_requests);
                 writes.push((*change, mapping, destination, write));
             }
             count += 1;
         }
-        self.find_candidates(&mut wanted)?;
-        self.read(&wanted)?;
+        self.find_candidates(&mut lock_requests)?;
+        self.read(&lock_requests)?;
         for (change, mapping, destination, write) in writes {
             self.verify_before(&destination, &write)?;
             let written = match write {
@@ -195,11 +195,11 @@ impl<'a> Batch<'a> {
     /// Makes the remaining checks and fires the AFTER triggers. Returns the number of rows that were not found.
     pub fn finish(mut self) -> Result<u64, ApplyError> {
         self.flush()?;
-        for own in self.tables.values() {
-            let counts = [Counter::Inserted, Counter::Updated, Counter::Deleted].into_iter().zip(own.counts);
+        for table in self.tables.values() {
+            let counts = [Counter::Inserted, Counter::Updated, Counter::Deleted].into_iter().zip(table.counts);
             counts
                 .filter(|(_, rows)| *rows > 0)
-                .for_each(|(counter, rows)| self.reader.wrote(counter, own.destination.table(), rows));
+                .for_each(|(counter, rows)| self.reader.wrote(counter, table.destination.table(), rows));
         }
         let Batch { session, guard, filling, events, missing_rows, .. } = self;
         gateway::thread::block_on(Box::pin(session.commit_filling(filling)))??;
@@ -217,10 +217,10 @@ impl<'a> Batch<'a> {
         })
     }
 
-    fn datum(&self, mapping: &Mapping, input: &Bytes, of: ColumnType) -> SqlResult<Datum> {
-        match mapping.name_parser.as_ref().filter(|names| names.handles(of)) {
-            Some(names) => names.parse(input, of, &self.session.shared_facts()),
-            None => text::parse(input, of, &self.settings),
+    fn datum(&self, mapping: &Mapping, input: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
+        match mapping.name_parser.as_ref().filter(|names| names.handles(column_type)) {
+            Some(names) => names.parse(input, column_type, &self.session.shared_facts()),
+            None => text::parse(input, column_type, &self.settings),
         }
     }
 
@@ -308,16 +308,17 @@ impl<'a> Batch<'a> {
     }
 
     /// Adds the row that a write needs to `wanted`, or notes that its key must be looked for.
-    fn plan_read(&mut self, destination: &Arc<Destination>, write: &Write, wanted: &mut Vec<RowLockRequest>) {
+    fn plan_read(&mut self, destination: &Arc<Destination>, write: &Write, requests: &mut Vec<RowLockRequest>) {
         let table = destination.table();
         match write {
             Write::Insert(row) if table.primary_key.is_some() && table.key.iter().all(|at| !row[*at].is_null()) => {
                 // An error in the key is reported when the row is written.
-                wanted.extend(destination.target.codec.key(row).ok().map(|key| (table.id, key, RowLockMode::KeyWrite)));
+                requests
+                    .extend(destination.target.codec.key(row).ok().map(|key| (table.id, key, RowLockMode::KeyWrite)));
             }
             Write::Update(Some(identity), _) | Write::Delete(Some(identity)) => match &destination.locator {
                 Ok(locator) if locator.access == Access::PrimaryKey => {
-                    wanted.push((table.id, identity.clone(), first_lock_mode(table)));
+                    requests.push((table.id, identity.clone(), first_lock_mode(table)));
                 }
                 _ => self.table(destination).candidates.entry(identity.clone()).or_default().0 += 1,
             },
@@ -327,9 +328,9 @@ impl<'a> Batch<'a> {
 
     /// Finds the keys of the rows that are not identified by their primary key, and adds them to `wanted`. That takes
     /// one read of an index, or one scan, for each table.
-    fn find_candidates(&mut self, wanted: &mut Vec<RowLockRequest>) -> SqlResult<()> {
-        for own in self.tables.values_mut().filter(|own| !own.candidates.is_empty()) {
-            let (destination, candidates) = (&own.destination, &mut own.candidates);
+    fn find_candidates(&mut self, requests: &mut Vec<RowLockRequest>) -> SqlResult<()> {
+        for table_batch in self.tables.values_mut().filter(|candidate| !candidate.candidates.is_empty()) {
+            let (destination, candidates) = (&table_batch.destination, &mut table_batch.candidates);
             let (table, target) = (destination.table(), &destination.target);
             let txn = self.reader.txn(table.storage_id);
             if let Ok(Access::Index(index)) = destination.locator.as_ref().map(|locator| locator.access) {
@@ -355,19 +356,19 @@ impl<'a> Batch<'a> {
                 }
             }
             let keys = candidates.values().flat_map(|(_, keys)| keys);
-            wanted.extend(keys.map(|key| (table.id, key.clone(), first_lock_mode(table))));
+            requests.extend(keys.map(|key| (table.id, key.clone(), first_lock_mode(table))));
         }
         Ok(())
     }
 
     /// Locks rows, and reads their newest versions into `rows`. No key may be pending, since locking may spill writes.
-    fn read(&mut self, wanted: &[RowLockRequest]) -> SqlResult<()> {
+    fn read(&mut self, requests: &[RowLockRequest]) -> SqlResult<()> {
         let mut groups = BTreeMap::<Option<RowLockMode>, BTreeMap<&Bytes, &Arc<Destination>>>::new();
-        for (id, key, mode) in wanted {
-            let Some(own) = self.tables.get(id) else { continue };
+        for (id, key, mode) in requests {
+            let Some(table) = self.tables.get(id) else { continue };
             // No other transaction knows the storage of a table that this one has truncated.
-            let mode = Some(*mode).filter(|_| !self.reader.is_unpublished(own.destination.table().storage_id));
-            groups.entry(mode).or_default().insert(key, &own.destination);
+            let mode = Some(*mode).filter(|_| !self.reader.is_unpublished(table.destination.table().storage_id));
+            groups.entry(mode).or_default().insert(key, &table.destination);
         }
         for (mode, group) in groups {
             let keys = Vec::from_iter(group.keys().copied().cloned());
@@ -404,8 +405,10 @@ impl<'a> Batch<'a> {
     /// Returns the key and the newest version of the row with this identity, among those that are read.
     fn find(&self, destination: &Destination, identity: Option<&Bytes>) -> SqlResult<Option<(&Bytes, &Row)>> {
         let row = |key: &Bytes| self.rows.get_key_value(key).and_then(|(key, row)| Some((key, row.as_ref()?)));
-        let (Some(identity), Some(own)) = (identity, self.tables.get(&destination.table().id)) else { return Ok(None) };
-        let Some((_, keys)) = own.candidates.get(identity) else { return Ok(row(identity)) };
+        let (Some(identity), Some(table)) = (identity, self.tables.get(&destination.table().id)) else {
+            return Ok(None);
+        };
+        let Some((_, keys)) = table.candidates.get(identity) else { return Ok(row(identity)) };
         for (key, row) in keys.iter().filter_map(row) {
             if destination.identity(row, &self.settings)?.as_ref() == Some(identity) {
                 return Ok(Some((key, row)));
@@ -431,26 +434,26 @@ impl<'a> Batch<'a> {
         let is_written = |index: &table::codec::IndexCodec| {
             index
                 .entry(row, key, &self.settings)
-                .map_or(true, |entry| entry.is_some_and(|own| txn.own(&own.key).is_some()))
+                .map_or(true, |entry| entry.is_some_and(|entry| txn.own(&entry.key).is_some()))
         };
         if unique.any(is_written) { self.verify() } else { Ok(()) }
     }
 
     /// Locks the written unique keys. Fails with 23505 if one exists already.
     fn verify(&mut self) -> Result<(), ApplyError> {
-        for own in self.tables.values_mut() {
-            let (target, table) = (&own.destination.target, own.destination.table());
+        for table_batch in self.tables.values_mut() {
+            let (target, table) = (&table_batch.destination.target, table_batch.destination.table());
             let check = match self.reader.is_unpublished(table.storage_id) {
                 true => ConflictCheck::Read,
                 false => ConflictCheck::Locked(&self.constraints.locking),
             };
-            let message_type = match own.counts {
+            let message_type = match table_batch.counts {
                 [_, 0, _] => "INSERT",
                 [0, ..] => "UPDATE",
                 _ => "INSERT or UPDATE",
             };
             self.guard
-                .block_on(Box::pin(own.pending.verify(target, self.reader.txn(table.storage_id), check)))?
+                .block_on(Box::pin(table_batch.pending.verify(target, self.reader.txn(table.storage_id), check)))?
                 .map_err(|error| ApplyError::during(error, message_type, (&table.schema, &table.name)))?;
         }
         Ok(())
@@ -473,9 +476,10 @@ impl<'a> Batch<'a> {
     ) -> SqlResult<T> {
         self.table(destination).counts[counted] += 1;
         let (table, plant) = (destination.table(), self.constraints.plant);
-        let own = self.tables.get_mut(&table.id).ok_or_else(|| SqlError::internal("a written table is unknown"))?;
+        let table_batch =
+            self.tables.get_mut(&table.id).ok_or_else(|| SqlError::internal("a written table is unknown"))?;
         let (txn, evaluator) = (self.reader.txn(table.storage_id), &SessionEvaluator::new(self.session));
-        write(&mut RowWriter { target: &destination.target, txn, pending: &mut own.pending, evaluator, plant })
+        write(&mut RowWriter { target: &destination.target, txn, pending: &mut table_batch.pending, evaluator, plant })
     }
 
     /// Fires the BEFORE triggers, which may change `new`. Returns `false` if one has skipped the row.
@@ -539,7 +543,7 @@ impl<'a> Batch<'a> {
                 .with_runtime(&all.names, HostScope::default(), |_, runtime| applies(&trigger, &rows, true, runtime))?
             {
                 let deferral = match trigger.deferrable() {
-                    Some(own) if own.initially_deferred => Deferral::Deferred,
+                    Some(deferrable) if deferrable.initially_deferred => Deferral::Deferred,
                     Some(_) => Deferral::Immediate,
                     None => Deferral::Never,
                 };

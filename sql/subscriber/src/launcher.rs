@@ -64,15 +64,15 @@ pub fn run(node: Arc<SqlNode>, is_serving: impl Fn() -> bool + Send + 'static) -
         let mut workers = BTreeMap::<u32, RunningWorker>::new();
         loop {
             let (version, goes_on) = (catalog.current_version(), is_serving());
-            let wanted = if goes_on && gateway.check_connected().is_ok() { assignments(gateway) } else { Vec::new() };
+            let desired = if goes_on && gateway.check_connected().is_ok() { assignments(gateway) } else { Vec::new() };
             workers.retain(|_, worker| worker.ended.try_recv() == Ok(None));
-            for worker in workers.values().filter(|worker| !wanted.contains(&worker.assignment)) {
+            for worker in workers.values().filter(|worker| !desired.contains(&worker.assignment)) {
                 worker.cancel.terminate(catalog::error::SqlError::terminated());
             }
             if !goes_on {
                 return;
             }
-            for assignment in wanted {
+            for assignment in desired {
                 if workers.contains_key(&assignment.object.id) {
                     continue;
                 }
@@ -93,10 +93,12 @@ fn assignments(gateway: &Gateway) -> Vec<Assignment> {
     let mut all = Vec::new();
     for database in subscription::databases(&gateway.known_catalog()) {
         let catalog = gateway.known_database(database.id);
-        all.extend(catalog.subscriptions().filter(|(_, own)| own.enabled).map(|(object, _)| Assignment {
-            database: database.clone(),
-            object: Arc::clone(object),
-            owner: catalog.subscription_owner(object),
+        all.extend(catalog.subscriptions().filter(|(_, subscription)| subscription.enabled).map(|(object, _)| {
+            Assignment {
+                database: database.clone(),
+                object: Arc::clone(object),
+                owner: catalog.subscription_owner(object),
+            }
         }));
     }
     all
@@ -109,7 +111,9 @@ async fn free_origin(gateway: &Gateway, object: &Object) -> SqlResult<Option<(Or
     let former = origin.progress(&txn).await?.and_then(|progress| progress.holder);
     // A session that has ended on another live node is left for that node to find, which needs no request.
     let is_held = match former {
-        Some(holder) if holder.gateway == gateway.id() => gateway.backends().count(|own| own.pid == holder.pid) > 0,
+        Some(holder) if holder.gateway == gateway.id() => {
+            gateway.backends().count(|backend| backend.pid == holder.pid) > 0
+        }
         // The origin fences all commits of a former worker, so a silent node's lease need not have ended.
         Some(holder) => {
             gateway.config().pd.gateway_alive(holder.gateway).await?

@@ -157,9 +157,9 @@ impl Mapping {
         }
         let defaults = defaults(catalog, table, &positions)?;
         let is_observed = defaults.iter().any(|(_, default)| default.sees_writes())
-            || destinations
-                .values()
-                .any(|own| own.triggers.is_some() || own.target.checks.iter().any(Check::sees_writes));
+            || destinations.values().any(|candidate| {
+                candidate.triggers.is_some() || candidate.target.checks.iter().any(Check::sees_writes)
+            });
         Ok(Mapping {
             defaults,
             table: Arc::clone(table),
@@ -305,7 +305,8 @@ impl RowTriggers {
 
     /// Returns the triggers of an operation in the order in which they fire.
     pub fn of(&self, operation: Operation, timing: Timing) -> Vec<Trigger> {
-        let own = self.all.iter().filter(|(own, trigger)| *own == operation && trigger.timing() == timing);
-        own.map(|(_, trigger)| trigger.clone()).collect()
+        let matching =
+            self.all.iter().filter(|(candidate, trigger)| *candidate == operation && trigger.timing() == timing);
+        matching.map(|(_, trigger)| trigger.clone()).collect()
     }
 }

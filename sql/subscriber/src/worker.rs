@@ -254,7 +254,7 @@ impl Worker {
 
     /// Returns how many of `transactions`, from the first on, may share a local transaction.
     fn group_size(&mut self, transactions: &[RemoteTransaction]) -> usize {
-        let shares = |own: &&RemoteTransaction| self.applier.may_share_transaction(&self.session, own);
+        let shares = |transaction: &&RemoteTransaction| self.applier.may_share_transaction(&self.session, transaction);
         if self.parameters.skip_lsn == 0 { transactions.iter().take_while(shares).count().max(1) } else { 1 }
     }
 
@@ -326,8 +326,9 @@ impl Worker {
     async fn mark_ready_tables(&mut self) -> SqlResult<()> {
         let position = self.activity.position;
         let reached =
-            self.tables.values().filter(|own| own.phase() == TablePhase::Copied && own.copied_lsn <= position);
-        let ready = Vec::from_iter(reached.map(|own| TableState::new(own.table, TablePhase::Ready, own.copied_lsn)));
+            self.tables.values().filter(|table| table.phase() == TablePhase::Copied && table.copied_lsn <= position);
+        let ready =
+            Vec::from_iter(reached.map(|state| TableState::new(state.table, TablePhase::Ready, state.copied_lsn)));
         if ready.is_empty() { Ok(()) } else { self.set_states(&ready).await }
     }
 

@@ -70,7 +70,8 @@ pub fn rows(snapshot: &CatalogSnapshot, name: &str) -> SqlResult<Option<SystemTa
         crate::objects::type_members::add_operators(snapshot, &mut table)?;
     }
     if name == "pg_am" {
-        let installed = snapshot.of_kind(ObjectKind::Extension).filter_map(|own| pg::extensions::named(&own.name));
+        let installed =
+            snapshot.of_kind(ObjectKind::Extension).filter_map(|object| pg::extensions::named(&object.name));
         let row =
             |(name, oid): &(&str, u32)| vec![Value::Oid(*oid), Value::text(*name), Value::Oid(0), Value::Char(b'i')];
         table.extend(installed.flat_map(|extension| extension.methods).map(row).collect());

@@ -27,27 +27,27 @@ pub fn table(
     name: &str,
     make: impl FnOnce() -> SqlResult<Option<SystemTable>>,
 ) -> SqlResult<Option<Arc<SystemTable>>> {
-    let is_it = |kept: &CachedSystemTables| std::ptr::eq(kept.catalog.as_ptr(), Arc::as_ptr(catalog));
-    if let Some(known) = KEPT.lock().iter().find(|kept| is_it(kept)).and_then(|kept| kept.tables.get(name)) {
-        return Ok(Some(Arc::clone(known)));
+    let is_it = |cached_tables: &CachedSystemTables| std::ptr::eq(cached_tables.catalog.as_ptr(), Arc::as_ptr(catalog));
+    if let Some(cached) = KEPT.lock().iter().find(|entry| is_it(entry)).and_then(|entry| entry.tables.get(name)) {
+        return Ok(Some(Arc::clone(cached)));
     }
-    let Some(made) = make()?.map(Arc::new) else { return Ok(None) };
+    let Some(built) = make()?.map(Arc::new) else { return Ok(None) };
     evict_unused();
     let mut all = KEPT.lock();
     let place = all.iter().position(is_it);
-    let mut kept = place.map_or_else(
+    let mut entry = place.map_or_else(
         || CachedSystemTables { catalog: Arc::downgrade(catalog), tables: BTreeMap::new() },
         |place| all.remove(place),
     );
-    kept.tables.insert(name.to_owned(), Arc::clone(&made));
+    entry.tables.insert(name.to_owned(), Arc::clone(&built));
     if all.len() == MAX_CATALOGS {
         all.remove(0);
     }
-    all.push(kept);
-    Ok(Some(made))
+    all.push(entry);
+    Ok(Some(built))
 }
 
 /// Frees the system tables of the catalog snapshots that are no longer in use.
 pub fn evict_unused() {
-    KEPT.lock().retain(|kept| kept.catalog.strong_count() > 0);
+    KEPT.lock().retain(|entry| entry.catalog.strong_count() > 0);
 }

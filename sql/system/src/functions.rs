@@ -233,8 +233,8 @@ pub fn call(name: &str, snapshot: &Arc<CatalogSnapshot>, arguments: &[Datum]) ->
     if name == "format_type" {
         return Some(Ok(names.type_name(&arguments[0], &arguments[1])));
     }
-    let is = |known: &str| known.strip_suffix('*').map_or(known == name, |begin| name.starts_with(begin));
-    let Some((_, body)) = FUNCTIONS.iter().find(|(known, _)| is(known)) else {
+    let is = |pattern: &str| pattern.strip_suffix('*').map_or(pattern == name, |begin| name.starts_with(begin));
+    let Some((_, body)) = FUNCTIONS.iter().find(|(pattern, _)| is(pattern)) else {
         return privilege_inquiry::call(name, snapshot, arguments);
     };
     Some(if arguments.iter().any(Datum::is_null) { Ok(Datum::Null) } else { body(&names, arguments) })
@@ -259,7 +259,7 @@ fn format_type(oid: &Datum, type_mod: &Datum) -> Datum {
     Datum::text(match (PgType::from_oid(oid), type_mod.as_i64().and_then(|value| i32::try_from(value).ok())) {
         _ if oid == 0 => "-".to_owned(),
         (None, _) if let Some(name) = pg_type::system_type_name(oid) => name,
-        (Some(known), None) => known.sql_name().to_owned(),
+        (Some(pg_type), None) => pg_type.sql_name().to_owned(),
         (_, type_mod) => pg::io::shown_with(oid, type_mod.unwrap_or(NO_TYPE_MOD)),
     })
 }
@@ -301,15 +301,15 @@ pub fn shown(snapshot: &CatalogSnapshot, what: DefinitionFunction, arguments: &[
         (Err(_), Some(object)) if let Some(text) = stored_text(what, object) => {
             Ok(Datum::text(snapshot.without_aliases(&text)))
         }
-        (shown, _) => Ok(shown?.map_or(Datum::Null, Datum::text)),
+        (result, _) => Ok(result?.map_or(Datum::Null, Datum::text)),
     }
 }
 
 /// Returns the stored SQL text of a rule or function, which has the same meaning as the deparsed one. It keeps a dump
 /// complete if the definition cannot be analysed any more.
-fn stored_text(what: DefinitionFunction, object: &Object) -> Option<String> {
+fn stored_text(function: DefinitionFunction, object: &Object) -> Option<String> {
     let mut statements = object.statements.iter().filter(|text| !pg::definitions::is_comment(text));
-    match what {
+    match function {
         DefinitionFunction::Rule => Some(Vec::from_iter(statements.map(|text| format!("{text};"))).join("\n")),
         DefinitionFunction::SqlBody => pg::binding::standard_body(statements.next()?).map(str::to_owned),
         DefinitionFunction::Function => {
@@ -330,8 +330,8 @@ impl FunctionCatalog {
         let class = match catalog {
             None => None,
             Some(Datum::Text(name)) => {
-                let Some(known) = pg::relations::named("pg_catalog", name.as_str()) else { return Ok(Datum::Null) };
-                Some(known.oid)
+                let Some(relation) = pg::relations::named("pg_catalog", name.as_str()) else { return Ok(Datum::Null) };
+                Some(relation.oid)
             }
             Some(_) => return Ok(Datum::Null),
         };
@@ -389,10 +389,10 @@ impl FunctionCatalog {
     }
 
     /// Returns the oid in the column `wanted` of the row of `pg_class` that has this oid in the column `known`.
-    fn class_column(&self, (known, oid): (&str, &Datum), wanted: &str) -> SqlResult<Option<u32>> {
+    fn class_column(&self, (own_class, oid): (&str, &Datum), wanted_class: &str) -> SqlResult<Option<u32>> {
         let Some(classes) = crate::table(&self.0, PG_CATALOG, "pg_class")? else { return Ok(None) };
-        let row = number(oid).and_then(|oid| classes.find(known, &Value::Oid(oid))?.pop());
-        Ok(row.zip(classes.place(wanted)).and_then(|(row, column)| classes.rows()[row][column].as_oid()))
+        let row = number(oid).and_then(|oid| classes.find(own_class, &Value::Oid(oid))?.pop());
+        Ok(row.zip(classes.place(wanted_class)).and_then(|(row, column)| classes.rows()[row][column].as_oid()))
     }
 
     /// Implements `pg_get_replica_identity_index`. As in PostgreSQL, it fails with 42809 for an index or a composite
@@ -449,8 +449,8 @@ impl FunctionCatalog {
             (_, Some(sequence), _) => (&sequence.schema, &sequence.name),
             (.., Some(view)) => (&view.schema, &view.name),
             _ => {
-                let system = pg::relations::all().iter().find(|known| Some(known.oid) == number(datum));
-                return system.is_some_and(|known| known.schema == PG_CATALOG || self.finds(known.schema))
+                let system = pg::relations::all().iter().find(|candidate| Some(candidate.oid) == number(datum));
+                return system.is_some_and(|relation| relation.schema == PG_CATALOG || self.finds(relation.schema))
                     || number(datum).and_then(crate::relations::system_indexes::find).is_some();
             }
         };
@@ -469,8 +469,8 @@ impl FunctionCatalog {
             let array = if oid == pg::oids::row_type_array(oids::of(table.id)) { "[]" } else { "" };
             return Datum::text(format!("{}{array}", self.0.shown_relation(&table.schema, &table.name)));
         }
-        let own = number(datum).and_then(|oid| Some((oid, self.0.object(pg::oids::object_of(oid)?)?)));
-        let Some((oid, object)) = own else { return format_type(datum, type_mod) };
+        let user_object = number(datum).and_then(|oid| Some((oid, self.0.object(pg::oids::object_of(oid)?)?)));
+        let Some((oid, object)) = user_object else { return format_type(datum, type_mod) };
         let visible = self.0.searched().schemas().any(|searched| searched == object.schema);
         let schema = if visible { String::new() } else { format!("{}.", quoted(&object.schema)) };
         let array = if pg::types::is_array(oid) { "[]" } else { "" };
@@ -495,17 +495,17 @@ impl FunctionCatalog {
     /// Returns the oids that link the partition `table` to its parent, as `[child, parent]` pairs: one for the table,
     /// and one for each index or constraint that it inherits.
     fn pairs(&self, table: &TableDescriptor) -> impl Iterator<Item = [u32; 2]> {
-        let own = self.0.partitioned(table.id).map(|parent| [table.id, parent.id].map(oids::of));
-        own.into_iter()
+        let link = self.0.partitioned(table.id).map(|parent| [table.id, parent.id].map(oids::of));
+        link.into_iter()
             .chain(partition_members(&self.0, table).into_iter().map(|member| [member.own.oid, member.above.oid]))
     }
 
     fn above(&self, partition: &TableDescriptor, oid: u32) -> Option<u32> {
-        self.pairs(partition).find(|[own, _]| *own == oid).map(|[_, above]| above)
+        self.pairs(partition).find(|[pair, _]| *pair == oid).map(|[_, above]| above)
     }
 
     fn below(&self, partition: &TableDescriptor, oid: u32) -> Option<u32> {
-        self.pairs(partition).find(|[_, above]| *above == oid).map(|[own, _]| own)
+        self.pairs(partition).find(|[_, above]| *above == oid).map(|[pair, _]| pair)
     }
 
     /// Returns an analyser catalog that contains the object with this oid.
@@ -564,8 +564,8 @@ impl FunctionCatalog {
     /// Implements `pg_get_expr` for an [`expression_of`] placeholder. Returns the argument defaults of the function
     /// `oid`, or the condition of the CHECK constraint `oid`.
     fn stored_expression(&self, oid: u32, pretty: bool) -> SqlResult<Datum> {
-        if let Some(shown) = self.about(oid)?.shown_argument_defaults(oid, &self.schemas())? {
-            return Ok(Datum::text(shown));
+        if let Some(defaults) = self.about(oid)?.shown_argument_defaults(oid, &self.schemas())? {
+            return Ok(Datum::text(defaults));
         }
         let definition = self.constraint(&[Datum::Oid(oid), Datum::Bool(pretty)])?;
         let condition = text(&definition).strip_prefix("CHECK (").and_then(|rest| rest.rsplit_once(')'));
@@ -608,9 +608,9 @@ impl FunctionCatalog {
             .into_iter()
             .flat_map(|table| table.expression_indexes.iter().map(move |index| (table, index)));
         let (table, index) = on_expressions.find(|(_, index)| index.id == id)?;
-        let mut shown = indexes::shown(&self.0, table, index);
-        shown.columns.extend(index.clauses().included.iter().map(|name| quoted(name)));
-        Some((shown.columns, if pretty { shown.definition.pretty } else { shown.definition.plain }))
+        let mut shown_index = indexes::shown(&self.0, table, index);
+        shown_index.columns.extend(index.clauses().included.iter().map(|name| quoted(name)));
+        Some((shown_index.columns, if pretty { shown_index.definition.pretty } else { shown_index.definition.plain }))
     }
 
     fn sequence_of(&self, datum: &Datum) -> Option<&Sequence> {
@@ -630,15 +630,15 @@ impl FunctionCatalog {
         if let Some((table, check)) = check {
             let schemas = self.schemas();
             let names = analyzer_catalog::of_table(table, &self.0);
-            let shown = names.and_then(|names| Ok(names.shown_check(table.id, &check.expr, &schemas)?));
-            let shown = match shown {
-                Ok(shown) if is_true(pretty) => shown.pretty,
-                Ok(shown) => shown.plain,
+            let deparsed = names.and_then(|names| Ok(names.shown_check(table.id, &check.expr, &schemas)?));
+            let text = match deparsed {
+                Ok(deparsed) if is_true(pretty) => deparsed.pretty,
+                Ok(deparsed) => deparsed.plain,
                 Err(_) => format!("({})", self.0.without_aliases(&check.expr)),
             };
             let (no_inherit, not_valid) =
                 (if check.no_inherit { " NO INHERIT" } else { "" }, if check.not_valid { " NOT VALID" } else { "" });
-            return Datum::text(format!("CHECK ({shown}){no_inherit}{not_valid}"));
+            return Datum::text(format!("CHECK ({text}){no_inherit}{not_valid}"));
         }
         if let Some((table, oid)) = self.holder(datum).zip(number(datum))
             && let Some(definition) = catalog::indexes::exclusions::definition(&self.0, table, oid, is_true(pretty))
@@ -656,9 +656,13 @@ impl FunctionCatalog {
     }
 
     fn foreign_key_definition(&self, datum: &Datum) -> Option<Datum> {
-        if let Some(own) = self.0.partition_constraint_with(number(datum)?) {
-            let key = self.0.key_within(own.key, own.partition).ok()?;
-            return Some(Datum::text(key.definition(own.child, own.partition, !self.finds(&own.partition.schema))));
+        if let Some(constraint) = self.0.partition_constraint_with(number(datum)?) {
+            let key = self.0.key_within(constraint.key, constraint.partition).ok()?;
+            return Some(Datum::text(key.definition(
+                constraint.child,
+                constraint.partition,
+                !self.finds(&constraint.partition.schema),
+            )));
         }
         let id = id_of(datum)?;
         let found = |table: &Arc<TableDescriptor>| {
@@ -683,10 +687,13 @@ impl FunctionCatalog {
             _ if let Some(index) = number(datum).and_then(crate::relations::system_indexes::find) => {
                 (index.column_names(), index.definition())
             }
-            (None, None) if let Some(toast) = self.toast_of(datum).filter(|own| Some(own.index()) == number(datum)) => {
+            (None, None)
+                if let Some(toast) =
+                    self.toast_of(datum).filter(|candidate| Some(candidate.index()) == number(datum)) =>
+            {
                 let ([(_, table), (_, index)], schema) = (toast.relations(), toast.schema());
                 let columns = Vec::from_iter(
-                    crate::relations::pg_attribute::TOAST_COLUMNS[..2].iter().map(|own| own.0.to_owned()),
+                    crate::relations::pg_attribute::TOAST_COLUMNS[..2].iter().map(|column| column.0.to_owned()),
                 );
                 let keys = columns.join(", ");
                 (columns, format!("CREATE UNIQUE INDEX {index} ON {schema}.{table} USING btree ({keys})"))

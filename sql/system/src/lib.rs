@@ -64,7 +64,7 @@ const TABLES: &[(&str, Rows)] = &[
 /// Returns a system table whose rows derive from the snapshot alone, or `None` for any other table.
 pub fn table(snapshot: &Arc<CatalogSnapshot>, schema: &str, name: &str) -> SqlResult<Option<Arc<SystemTable>>> {
     cache::table(snapshot, name, || {
-        let mut table = match TABLES.iter().find(|(known, _)| *known == name) {
+        let mut table = match TABLES.iter().find(|(candidate, _)| *candidate == name) {
             _ if schema != catalog::name::PG_CATALOG => None,
             Some((_, rows)) => Some(rows(snapshot)?),
             None => builtin::rows(snapshot, name)?,

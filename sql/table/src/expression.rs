@@ -160,7 +160,7 @@ impl Expression {
             names: Arc::clone(statement.names()),
             reads: reads.into_iter().collect(),
             gives,
-            collator: statement.collation(0).and_then(|own| own.collator),
+            collator: statement.collation(0).and_then(|collation| collation.collator),
             has_collation_conflict: statement.has_collation_conflict(0),
             body_path: callable.body_path(),
             volatility,
@@ -377,8 +377,8 @@ fn is_immutable(expr: &Expr) -> bool {
         oid::JSONB,
     ];
     let is_declared =
-        |function: u32| tree::function(function).is_some_and(|known| known.volatility == Volatility::Immutable);
-    let own = match &expr.kind {
+        |function: u32| tree::function(function).is_some_and(|function| function.volatility == Volatility::Immutable);
+    let is_own_immutable = match &expr.kind {
         ExprKind::Func(call) => is_declared(call.oid),
         ExprKind::ScalarArrayOp { func, .. } => is_declared(*func),
         ExprKind::CoerceViaIo(inner, ..) => FIXED.contains(&inner.ty) && FIXED.contains(&expr.ty),
@@ -386,7 +386,7 @@ fn is_immutable(expr: &Expr) -> bool {
         ExprKind::SqlValue(_) => false,
         _ => true,
     };
-    own && expr.children().into_iter().all(is_immutable)
+    is_own_immutable && expr.children().into_iter().all(is_immutable)
 }
 
 /// A compiled CHECK constraint.

@@ -165,7 +165,7 @@ fn with_columns_of(old: &TableDescriptor, table: &TableDescriptor) -> SqlResult<
         {
             return Err(unreadable());
         }
-        let Some(at) = old.columns.iter().position(|known| known.id == column.id) else {
+        let Some(at) = old.columns.iter().position(|candidate| candidate.id == column.id) else {
             stored.columns.push(column.clone());
             continue;
         };

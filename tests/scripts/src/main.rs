@@ -88,13 +88,13 @@ fn run(engine: Engine, suite: Suite, file: &Path) -> Vec<String> {
 }
 
 fn judge(differences: &[String], is_known_failure: bool) -> Result<(), Failed> {
-    let shown = differences[..differences.len().min(DIFFERENCES_SHOWN_MAX)].join("\n\n");
+    let text = differences[..differences.len().min(DIFFERENCES_SHOWN_MAX)].join("\n\n");
     match (differences.len(), is_known_failure) {
         (0, false) => Ok(()),
         (0, true) => Err("the script passes: take it out of tests/known_failures.txt".into()),
-        (count, false) => Err(format!("{count} answers differ:\n\n{shown}").into()),
+        (count, false) => Err(format!("{count} answers differ:\n\n{text}").into()),
         (_, true) => {
-            println!("known failure:\n\n{shown}");
+            println!("known failure:\n\n{text}");
             Ok(())
         }
     }

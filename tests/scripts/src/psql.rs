@@ -19,8 +19,8 @@ pub fn run(instance: &Instance, script: &Path) -> Vec<String> {
 
 /// Runs psql on `script` and returns its output, including the echoed statements and errors.
 fn output(script: &Path, connection: &str) -> String {
-    let shown = tempfile::NamedTempFile::new().expect("temporary file");
-    let errors = fs::OpenOptions::new().append(true).open(shown.path()).expect("the file is there");
+    let file = tempfile::NamedTempFile::new().expect("temporary file");
+    let errors = fs::OpenOptions::new().append(true).open(file.path()).expect("the file is there");
     let done = Command::new("psql")
         .args(["-X", "-a", "-q", "-d", connection, "-f"])
         .arg(script.file_name().expect("the script has a name"))
@@ -29,5 +29,5 @@ fn output(script: &Path, connection: &str) -> String {
         .stderr(errors)
         .status();
     assert!(done.is_ok_and(|status| status.success()), "psql runs (apt-get install postgresql-client)");
-    fs::read_to_string(shown.path()).expect("psql prints UTF-8")
+    fs::read_to_string(file.path()).expect("psql prints UTF-8")
 }

@@ -57,8 +57,9 @@ pub async fn run(instance: &Instance, file: &Path) -> Vec<String> {
     let (engine, golden) = (instance.engine(), file.with_extension("out"));
     let text = std::fs::read_to_string(file).expect("the file is readable");
     let recorded = std::fs::read_to_string(&golden).unwrap_or_default();
-    let own = text.lines().filter_map(|line| line.strip_prefix("flaredb ")).filter(|_| engine == Engine::FlareDb);
-    let expected = BTreeMap::from_iter(recorded.lines().chain(own).filter_map(|line| line.split_once(": ")));
+    let flaredb_lines =
+        text.lines().filter_map(|line| line.strip_prefix("flaredb ")).filter(|_| engine == Engine::FlareDb);
+    let expected = BTreeMap::from_iter(recorded.lines().chain(flaredb_lines).filter_map(|line| line.split_once(": ")));
     let runs_all = engine.updates_files() || std::env::var_os("FLAREDB_ALL_RACES").is_some();
     let sessions = Sessions::connect(instance).await;
     let (mut written, mut differences, mut count) = (String::new(), Vec::new(), 0);
@@ -80,9 +81,12 @@ pub async fn run(instance: &Instance, file: &Path) -> Vec<String> {
                     let levels = [LEVELS[first], LEVELS[second]];
                     let outcome = tokio::time::timeout(PATIENCE, sessions.play(&race, levels, &paragraph)).await;
                     let outcome = outcome.unwrap_or_else(|_| panic!("{} hangs at {levels:?}", race.label));
-                    let wanted = expected.get(&*race.label).and_then(|line| outcome_in(line, first, second));
-                    if !engine.updates_files() && wanted != Some(&*outcome) {
-                        differences.push(format!("{} at {levels:?}: expected {wanted:?}, found {outcome}", race.label));
+                    let expected_outcome = expected.get(&*race.label).and_then(|line| outcome_in(line, first, second));
+                    if !engine.updates_files() && expected_outcome != Some(&*outcome) {
+                        differences.push(format!(
+                            "{} at {levels:?}: expected {expected_outcome:?}, found {outcome}",
+                            race.label
+                        ));
                     }
                     outcomes.push(outcome);
                 }
@@ -100,14 +104,14 @@ pub async fn run(instance: &Instance, file: &Path) -> Vec<String> {
 fn paragraphs(text: &str) -> Vec<Paragraph<'_>> {
     let mut all: Vec<Paragraph<'_>> = Vec::new();
     for part in text.split("\n\n") {
-        let mut own = Paragraph::new();
+        let mut paragraph = Paragraph::new();
         for line in part.lines().filter(|line| !line.starts_with('#') && !line.starts_with("flaredb ")) {
             let (head, text) = line.split_once(": ").expect("a line is KIND NAME: TEXT");
             let (kind, name) = head.split_once(' ').unwrap_or((head, ""));
-            own.entry(kind).or_default().push((name, text));
+            paragraph.entry(kind).or_default().push((name, text));
         }
-        if !own.is_empty() {
-            all.push(all.last().cloned().unwrap_or_default().into_iter().chain(own).collect());
+        if !paragraph.is_empty() {
+            all.push(all.last().cloned().unwrap_or_default().into_iter().chain(paragraph).collect());
         }
     }
     all
@@ -126,7 +130,9 @@ fn races<'a>(schema: &str, paragraph: &Paragraph<'a>) -> Vec<Race<'a>> {
 
 /// Formats the nine outcomes of a race, which are ordered by the second writer's level and then by the first's.
 fn line_of(outcomes: &[String]) -> String {
-    let group = |own: &[String]| if own.iter().all(|each| *each == own[0]) { own[0].clone() } else { own.join("|") };
+    let group = |members: &[String]| {
+        if members.iter().all(|each| *each == members[0]) { members[0].clone() } else { members.join("|") }
+    };
     Vec::from_iter(outcomes.chunks(LEVELS.len()).map(group)).join("  ")
 }
 
@@ -166,7 +172,9 @@ impl Sessions {
             None => writing.await,
         };
         let state = self.monitor.simple_query(paragraph["state"][0].1).await.expect("the state");
-        let state = state.iter().find_map(|own| if let SimpleQueryMessage::Row(row) = own { row.get(0) } else { None });
+        let state = state
+            .iter()
+            .find_map(|candidate| if let SimpleQueryMessage::Row(row) = candidate { row.get(0) } else { None });
         format!("{first_result},{second_result},{}", state.unwrap_or_default())
     }
 

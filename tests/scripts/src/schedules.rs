@@ -225,7 +225,7 @@ impl ScheduleRunner<'_> {
     /// Waits for a deadlock among the sessions `names` to be broken, and rolls each back when it finishes. Reports only
     /// how many got 40P01 and how many continued, because the choice of victim differs between engines.
     async fn circle(&mut self, names: &str) -> String {
-        let (mut told, mut others) = (0, 0);
+        let (mut reported, mut others) = (0, 0);
         let mut left: Vec<&str> = names.split(' ').collect();
         while !left.is_empty() {
             let pids: BTreeSet<i32> = left.iter().map(|name| self.sessions[*name].pid).collect();
@@ -241,13 +241,13 @@ impl ScheduleRunner<'_> {
                     continue;
                 };
                 match task.await.expect("it does not panic") == "40P01" {
-                    true => told += 1,
+                    true => reported += 1,
                     false => others += 1,
                 }
                 session.client.simple_query("ROLLBACK").await.expect("it can be rolled back");
             }
         }
-        format!("  40P01 for {told}, {others} went on")
+        format!("  40P01 for {reported}, {others} went on")
     }
 }
 

@@ -137,8 +137,8 @@ impl RegionChanger {
     /// Requests a random region split or merge. Does nothing if `border`, the workload's generator, returns no split
     /// keys.
     async fn reshape(&self, led: &[LedRegion], border: &SplitKeyGenerator, next_id: &mut u64, rng: &mut ChaCha8Rng) {
-        let wanted = rng.random_range(1..=3);
-        let mut keys: Vec<_> = (0..wanted).filter_map(|_| border(rng)).collect();
+        let count = rng.random_range(1..=3);
+        let mut keys: Vec<_> = (0..count).filter_map(|_| border(rng)).collect();
         keys.sort_unstable();
         keys.dedup();
         match keys.is_empty() {
@@ -245,15 +245,19 @@ impl RegionChanger {
         others.iter().for_each(|&other| self.stores.network().mend(other, node));
     }
 
-    async fn note(&self, what: &'static str, change: impl Future<Output = Result<(), AdminError>> + Send + 'static) {
+    async fn note(
+        &self,
+        description: &'static str,
+        change: impl Future<Output = Result<(), AdminError>> + Send + 'static,
+    ) {
         let change: BoxFuture<'static, _> = Box::pin(change);
         let outcome = match select(change, pin!(self.world.sleep(Owner::Harness, PATIENCE))).await {
             Either::Left((outcome, _)) => outcome,
             Either::Right(_) => Err(AdminError::Unknown("nobody waits any more".into())),
         };
-        tracing::debug!(now = ?self.world.now(), what, ?outcome, "a change of a region");
+        tracing::debug!(now = ?self.world.now(), what = description, ?outcome, "a change of a region");
         match outcome {
-            Ok(()) => self.world.count(what, 1),
+            Ok(()) => self.world.count(description, 1),
             Err(AdminError::Unknown(_)) => self.world.count("changes of unknown outcome", 1),
             Err(_) => self.world.count("changes refused", 1),
         }
@@ -312,13 +316,13 @@ impl RegionChanger {
     /// Checks that a region's replicas hold the same data. The outer `Err` means that their applied indexes still
     /// differ.
     fn compare(&self, region: &Region, here: &BTreeMap<StoreId, ReplicaStatus>) -> Result<Result<(), String>, String> {
-        let look = |store: &StoreId| {
+        let inspect = |store: &StoreId| {
             let runs_it = |node: &usize| self.stores.store(*node).is_some_and(|handle| handle.store() == *store);
             let engine = self.stores.engine((0..self.stores.nodes()).find(runs_it).ok_or("a store has stopped")?);
             let tree = tree_of(&*engine.snapshot(), region).map_err(|error| format!("{store}: {error}"))?;
             Ok::<_, String>((*store, (applied(&engine, region.id), tree)))
         };
-        let seen: BTreeMap<_, _> = here.keys().map(look).collect::<Result<_, _>>()?;
+        let seen: BTreeMap<_, _> = here.keys().map(inspect).collect::<Result<_, _>>()?;
         let indexes: BTreeMap<_, _> = seen.iter().map(|(store, (applied, _))| (store, applied)).collect();
         let Some((first, (index, tree))) = seen.first_key_value() else { return Ok(Ok(())) };
         if indexes.values().any(|other| *other != index) {

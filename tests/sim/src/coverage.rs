@@ -8,20 +8,20 @@ pub struct Coverage(BTreeMap<&'static str, u64>);
 
 impl Coverage {
     /// Adds `by` to the counter of the event `what`.
-    pub fn add(&mut self, what: &'static str, by: u64) {
-        *self.0.entry(what).or_default() += by;
+    pub fn add(&mut self, description: &'static str, by: u64) {
+        *self.0.entry(description).or_default() += by;
     }
     /// Adds all counters of another run.
     pub fn merge(&mut self, other: &Coverage) {
         other.0.iter().for_each(|(what, by)| self.add(what, *by));
     }
     /// Returns a counter's value; 0 if it was never incremented.
-    pub fn get(&self, what: &str) -> u64 {
-        self.0.get(what).copied().unwrap_or_default()
+    pub fn get(&self, description: &str) -> u64 {
+        self.0.get(description).copied().unwrap_or_default()
     }
     /// Returns the events in `wanted` that have never happened.
-    pub fn missing(&self, wanted: &[&'static str]) -> Vec<&'static str> {
-        wanted.iter().copied().filter(|what| self.get(what) == 0).collect()
+    pub fn missing(&self, required: &[&'static str]) -> Vec<&'static str> {
+        required.iter().copied().filter(|what| self.get(what) == 0).collect()
     }
 }
 

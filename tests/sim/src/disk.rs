@@ -79,17 +79,17 @@ impl Disk {
 
     /// Makes the next log write fail. The receiver is notified when that happens.
     pub fn fail(&self) -> oneshot::Receiver<()> {
-        let (told, failed) = oneshot::channel();
-        self.state.lock().failing = Some(told);
+        let (failure_sender, failed) = oneshot::channel();
+        self.state.lock().failing = Some(failure_sender);
         failed
     }
 
     /// Returns whether the log write that begins now fails. If so, the store must crash.
     pub fn has_failed(&self) -> bool {
-        let Some(told) = self.state.lock().failing.take() else { return false };
+        let Some(failure_sender) = self.state.lock().failing.take() else { return false };
         self.world.count("failed log writes", 1);
         // Ignore a send error: the receiver may have been dropped.
-        let _ = told.send(());
+        let _ = failure_sender.send(());
         true
     }
 
@@ -107,8 +107,8 @@ impl Disk {
         if unsynced == 0 {
             return 0;
         }
-        let kept = self.state.lock().rng.random_range(0..=unsynced);
-        self.world.count("unsynced batches lost", (unsynced - kept) as u64);
-        kept
+        let surviving = self.state.lock().rng.random_range(0..=unsynced);
+        self.world.count("unsynced batches lost", (unsynced - surviving) as u64);
+        surviving
     }
 }

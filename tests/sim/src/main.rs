@@ -88,8 +88,8 @@ fn parse(arguments: impl Iterator<Item = String>) -> Result<Arguments, String> {
             "--repeat" => parsed.repeat = number(&value)?.max(1),
             "--bug" => parsed.settings.bug = bug(&value)?,
             "--kind" => {
-                let wanted = KINDS.iter().find(|kind| format!("{kind:?}").eq_ignore_ascii_case(&value));
-                parsed.kinds = vec![*wanted.ok_or(format!("no kind {value} in this build; there are {KINDS:?}"))?];
+                let wanted_kind = KINDS.iter().find(|kind| format!("{kind:?}").eq_ignore_ascii_case(&value));
+                parsed.kinds = vec![*wanted_kind.ok_or(format!("no kind {value} in this build; there are {KINDS:?}"))?];
             }
             _ => return Err(format!("what is {name}?")),
         }

@@ -369,8 +369,8 @@ impl StoreHost {
             for entry in change.entries.iter().filter(|entry| !entry.context.is_empty()) {
                 // Only membership changes matter here. Skip other entries that use Raft's `context` field, such as
                 // region merges.
-                let Ok(wanted) = wire::Membership::decode(&*entry.context) else { continue };
-                let peers: Vec<_> = wanted.peers.into_iter().filter_map(|p| Peer::try_from(p).ok()).collect();
+                let Ok(membership) = wire::Membership::decode(&*entry.context) else { continue };
+                let peers: Vec<_> = membership.peers.into_iter().filter_map(|p| Peer::try_from(p).ok()).collect();
                 if peers.iter().any(|p| matches!(p.role, PeerRole::IncomingVoter | PeerRole::DemotingVoter)) {
                     let at = (*region, LogIndex(entry.index), Term(entry.term));
                     let ruling = raft_checker.proposes_voters(at, &peers, world.now(), silence);

@@ -91,7 +91,7 @@ async fn run_programs(Arguments { programs, settings, workers, subject, .. }: &A
     Ok(!summary.failures.is_empty() || summary.races > 0)
 }
 
-fn parse(mut given: impl Iterator<Item = String>) -> Result<Arguments, String> {
+fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Arguments, String> {
     let settings = Settings { seeds: 1..u64::MAX, statements: 10_000, position: None };
     let mut parsed = Arguments {
         settings,
@@ -101,14 +101,14 @@ fn parse(mut given: impl Iterator<Item = String>) -> Result<Arguments, String> {
         programs: ProgramArguments::default(),
     };
     let mut statements = None;
-    while let Some(name) = given.next() {
-        let mut value = || given.next().ok_or(format!("{name} needs a value"));
+    while let Some(name) = arguments.next() {
+        let mut value = || arguments.next().ok_or(format!("{name} needs a value"));
         let number = |value: String| value.parse::<u64>().map_err(|_| format!("{name}: not a number: {value}"));
         match name.as_str() {
             "--control" => parsed.subject = Subject::Control,
             "--columnar" => {
-                let wanted = value()?;
-                let mode = ["auto", "force", "off"].into_iter().find(|mode| *mode == wanted);
+                let argument = value()?;
+                let mode = ["auto", "force", "off"].into_iter().find(|mode| *mode == argument);
                 parsed.subject = Subject::FlareDb(mode.ok_or("--columnar: not auto, force or off")?);
             }
             "--statements" => statements = Some(number(value()?)?),

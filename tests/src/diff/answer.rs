@@ -111,7 +111,7 @@ pub fn compare(lines: &[Line], postgres: &[Answer], flaredb: &[Answer]) -> Optio
 fn difference(theirs: &Answer, ours: &Answer, ordered: bool) -> Option<Class> {
     match (theirs, ours) {
         (_, Answer::Lost(_)) => Some(Class::Broken("a lost connection".to_owned())),
-        (Answer::Refused(_, message), _) if NOT_REPEATED.iter().any(|known| message.starts_with(known)) => None,
+        (Answer::Refused(_, message), _) if NOT_REPEATED.iter().any(|candidate| message.starts_with(candidate)) => None,
         (_, Answer::Refused(_, message)) if message.starts_with(FOUND_EARLY) => None,
         (Answer::Refused(their_state, _), Answer::Refused(our_state, message)) => match our_state.as_str() {
             state if state == their_state => None,
@@ -206,9 +206,9 @@ impl fmt::Display for Answer {
                 let cell = |cell: &Option<String>| cell.clone().unwrap_or("NULL".to_owned());
                 let row =
                     |row: &Vec<Option<String>>| format!("({})", row.iter().map(cell).collect::<Vec<_>>().join(", "));
-                let shown: Vec<String> = rows.iter().take(MAX_SHOWN).map(row).collect();
+                let texts: Vec<String> = rows.iter().take(MAX_SHOWN).map(row).collect();
                 let more = if rows.len() > MAX_SHOWN { " …" } else { "" };
-                write!(f, "{}{more}", shown.join(" "))
+                write!(f, "{}{more}", texts.join(" "))
             }
         }
     }

@@ -204,18 +204,18 @@ impl StatementGenerator<'_> {
         let plain = !kind.plain().is_empty() && !self.once_in(8);
         // An unquoted number gets its type from its spelling, not from `kind`: integer without a decimal point, else
         // numeric.
-        let (look, pool) = match plain {
+        let (style, pool) = match plain {
             true => (LiteralStyle::Plain, kind.plain()),
             false if self.once_in(3) => (LiteralStyle::Quoted, kind.values()),
             false => (LiteralStyle::Cast, kind.values()),
         };
         let values = [self.pick(pool), self.pick(pool)];
-        let kind = match (look, kind) {
+        let kind = match (style, kind) {
             (LiteralStyle::Plain, Kind::Int2 | Kind::Int8) => Kind::Int4,
             (LiteralStyle::Plain, Kind::Float4 | Kind::Float8) => Kind::Numeric,
             _ => kind,
         };
-        let mut literal = Literal { kind, look, values: values.map(|value| Some(value.to_owned())) };
+        let mut literal = Literal { kind, look: style, values: values.map(|value| Some(value.to_owned())) };
         if self.once_in(30) {
             literal.values[1] = None;
         }

@@ -150,15 +150,15 @@ impl StatementGenerator<'_> {
     fn grouped(&mut self, kinds: &[Kind], outer: &Scope, depth: usize) -> Tree {
         let source = self.source(outer, 2, depth);
         let scope = source.scope(outer);
-        let own = source.scope(&Scope::new());
+        let own_scope = source.scope(&Scope::new());
         let count = self.below(3);
-        let comparable: Scope = own.iter().filter(|name| name.kind.has_order()).cloned().collect();
+        let comparable: Scope = own_scope.iter().filter(|name| name.kind.has_order()).cloned().collect();
         let keys: Vec<Name> = (0..count).filter(|_| !comparable.is_empty()).map(|_| self.pick(&comparable)).collect();
         let mut names = keys.clone();
         for _ in 0..4 {
-            names.push(self.aggregate(&own, depth));
+            names.push(self.aggregate(&own_scope, depth));
         }
-        names.extend(kinds.iter().filter_map(|&kind| self.extreme(kind, &own)));
+        names.extend(kinds.iter().filter_map(|&kind| self.extreme(kind, &own_scope)));
         let items: Vec<Tree> = kinds.iter().map(|&kind| self.value(kind, &names, depth.min(1))).collect();
         let condition = self.filter(&scope, depth);
         let group = (!keys.is_empty()).then(|| {

@@ -42,7 +42,7 @@ impl Report {
     /// Returns how many distinct mismatches of the kind `class` have been found. Those whose statements look alike
     /// count once.
     pub fn kinds(&self, class: &Class) -> usize {
-        self.found.keys().filter(|(known, _)| known == class).count()
+        self.found.keys().filter(|(candidate, _)| candidate == class).count()
     }
 
     /// Counts a mismatch between the servers. Mismatches with the same `class` and `outline` (the statement's general

@@ -85,8 +85,8 @@ impl<'a> Work<'a> {
             }
             return Ok(());
         }
-        let wanted = |position: &u64| self.settings.position.is_none_or(|only| only == *position);
-        for position in (0..POSITIONS).filter(wanted) {
+        let is_selected = |position: &u64| self.settings.position.is_none_or(|only| only == *position);
+        for position in (0..POSITIONS).filter(is_selected) {
             for case in cases(&schema, seed, position) {
                 self.examine(pair, &schema, case, Origin { seed, position }).await?;
             }
@@ -109,10 +109,10 @@ impl<'a> Work<'a> {
             report.refused += refused as u64;
             report.open.extend(is_open.then_some(origin));
             let Some(class) = judgement.class.as_ref().filter(|_| !is_open) else { return Ok(()) };
-            let known = class.has_message() && report.kinds(class) > 0;
+            let is_reported = class.has_message() && report.kinds(class) > 0;
             // Only count this mismatch, without shrinking or printing it, if its error message was already reported or
             // there are already `MAX_KINDS` reports of its kind.
-            if known || report.kinds(class) >= MAX_KINDS {
+            if is_reported || report.kinds(class) >= MAX_KINDS {
                 report.add(class.clone(), String::new(), case.tree.sql(0));
                 return Ok(());
             }

@@ -91,8 +91,9 @@ fn parse_line(line: &str) -> Option<Line> {
 
 /// Parses one parameter, such as `int4 '1'`, `'a'` or `date NULL`. Also returns the remaining text.
 fn parse_parameter(text: &str) -> Option<(Parameter, &str)> {
-    let known = KINDS.into_iter().find_map(|kind| Some((kind, text.strip_prefix(kind.name())?.strip_prefix(' ')?)));
-    let (kind, text) = known.map_or((None, text), |(kind, rest)| (Some(kind), rest));
+    let typed_text =
+        KINDS.into_iter().find_map(|kind| Some((kind, text.strip_prefix(kind.name())?.strip_prefix(' ')?)));
+    let (kind, text) = typed_text.map_or((None, text), |(kind, rest)| (Some(kind), rest));
     if let Some(rest) = text.strip_prefix("NULL") {
         return Some((Parameter { kind, value: None }, rest));
     }

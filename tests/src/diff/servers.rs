@@ -60,9 +60,9 @@ impl Servers {
         }
         let connection = self.postgres.connection(&ours);
         let other = self.postgres.connection(&other);
-        let own = || self.clusters[worker].nodes()[0].connection();
+        let worker_connection = || self.clusters[worker].nodes()[0].connection();
         let (second, options) = match subject {
-            Subject::FlareDb(columnar) => (own(), format!("-c flaredb.columnar={columnar}")),
+            Subject::FlareDb(columnar) => (worker_connection(), format!("-c flaredb.columnar={columnar}")),
             Subject::Control => (other, OTHER_PLANS.to_owned()),
         };
         let encoder = Encoder::connect(&connection).await?;

@@ -193,7 +193,7 @@ impl<'a> StatementGenerator<'a> {
 
     /// Returns the table's columns other than `id`.
     fn columns(&self, table: &str) -> Vec<(&'static str, Kind)> {
-        let table = self.schema.tables.iter().find(|known| known.name == table).expect("a table of the schema");
+        let table = self.schema.tables.iter().find(|candidate| candidate.name == table).expect("a table of the schema");
         table.columns[1..].iter().map(|column| (column.name, column.kind)).collect()
     }
 
@@ -208,10 +208,10 @@ impl<'a> StatementGenerator<'a> {
 
     /// Generates a write with a join: UPDATE … FROM, or DELETE … USING.
     fn joined_change(&mut self) -> (Tree, Option<&'static str>) {
-        let (table, own) = self.target();
+        let (table, target_scope) = self.target();
         let other = self.table();
         let (other_name, key) = (other.name, format!("o.{}", other.columns[0].name));
-        let mut scope: Scope = own.into_iter().filter(|name| name.tree.sql(0).contains('.')).collect();
+        let mut scope: Scope = target_scope.into_iter().filter(|name| name.tree.sql(0).contains('.')).collect();
         let columns = self.columns(other_name);
         scope.extend(columns.into_iter().map(|(name, kind)| Name {
             tree: Tree::text(Sort::Value, format!("o.{name}")),
@@ -240,7 +240,7 @@ impl<'a> StatementGenerator<'a> {
             let columns = self.columns(table);
             self.pick(&columns)
         };
-        let keyed = self.schema.tables.iter().any(|known| known.name == table && known.keyed);
+        let keyed = self.schema.tables.iter().any(|candidate| candidate.name == table && candidate.keyed);
         if !keyed || self.once_in(3) {
             let source = self.table().name;
             let scope: Scope = self
@@ -270,16 +270,16 @@ impl<'a> StatementGenerator<'a> {
 
     /// Generates a MERGE in which each row has at most one join partner.
     fn merge(&mut self) -> (Tree, Option<&'static str>) {
-        let (table, own) = self.target();
+        let (table, target_scope) = self.target();
         let other = self.table();
-        let own: Scope = own.into_iter().filter(|name| name.tree.sql(0).contains('.')).collect();
+        let scope: Scope = target_scope.into_iter().filter(|name| name.tree.sql(0).contains('.')).collect();
         let name = |(name, kind): (&str, Kind)| Name {
             tree: Tree::text(Sort::Value, format!("o.{name}")),
             kind,
             aggregate: false,
         };
         let others: Scope = self.columns(other.name).into_iter().map(name).collect();
-        let both: Scope = own.into_iter().chain(others.clone()).collect();
+        let both: Scope = scope.into_iter().chain(others.clone()).collect();
         let (condition, set) = (self.condition(&both, 1), self.assignments(&both, table));
         let (column, kind) = self.pick(&self.columns(table));
         let value = self.value(kind, &others, 1);

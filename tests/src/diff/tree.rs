@@ -331,8 +331,8 @@ impl Tree {
 mod tests {
     use super::*;
 
-    fn number(value: &str, look: LiteralStyle) -> Tree {
-        Tree::literal(Literal { kind: Kind::Int4, look, values: [Some(value.into()), None] })
+    fn number(value: &str, style: LiteralStyle) -> Tree {
+        Tree::literal(Literal { kind: Kind::Int4, look: style, values: [Some(value.into()), None] })
     }
 
     fn sample() -> Tree {

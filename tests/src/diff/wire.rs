@@ -128,16 +128,16 @@ impl Encoder {
     }
 
     async fn encode(&self, value: &str, type_name: &str) -> Option<Vec<u8>> {
-        let mut known = self.known.lock().await;
+        let mut cache = self.known.lock().await;
         let key = (value.to_owned(), type_name.to_owned());
-        if !known.contains_key(&key) {
+        if !cache.contains_key(&key) {
             // A cast to `bit` would truncate to one bit. `varbit` has the same binary format.
             let type_name = if type_name == "bit" { "varbit" } else { type_name };
             let sql = format!("SELECT '{}'::{type_name}", value.replace('\'', "''"));
             let row = self.client.query_one(&sql, &[]).await;
-            known.insert(key.clone(), row.ok().map(|row| row.get::<_, RawValue>(0).0));
+            cache.insert(key.clone(), row.ok().map(|row| row.get::<_, RawValue>(0).0));
         }
-        known[&key].clone()
+        cache[&key].clone()
     }
 }
 

@@ -51,11 +51,11 @@ async fn unordered_loads_of_several_chunks_are_merged() {
     let client = cluster.nodes()[0].connect().await.unwrap();
     // With 14,000 keys of 1,000 bytes, the bulk load is sorted in two chunks. In the first INSERT, the first and the
     // last row have the same key but fall into different chunks.
-    let made = "SELECT id * 7919 % 14000, lpad((id % 14000)::text, 1000, 'x') FROM generate_series";
+    let rows_query = "SELECT id * 7919 % 14000, lpad((id % 14000)::text, 1000, 'x') FROM generate_series";
     rows(&client, "CREATE TABLE t (id int PRIMARY KEY, s text UNIQUE)").await;
-    let twice = client.batch_execute(&format!("INSERT INTO t {made}(0, 14000) AS id")).await.unwrap_err();
+    let twice = client.batch_execute(&format!("INSERT INTO t {rows_query}(0, 14000) AS id")).await.unwrap_err();
     assert_eq!(twice.as_db_error().and_then(|error| error.constraint()), Some("t_pkey"), "{twice:?}");
-    rows(&client, &format!("INSERT INTO t {made}(1, 14000) AS id")).await;
+    rows(&client, &format!("INSERT INTO t {rows_query}(1, 14000) AS id")).await;
     assert_eq!(rows(&client, "SELECT count(*), sum(id) FROM t").await, "14000|97993000");
     rows(&client, "CREATE UNIQUE INDEX ON t (s DESC); ALTER TABLE t DROP CONSTRAINT t_s_key").await;
     let by_index = "SELECT count(*) FROM generate_series(0, 13999, 97) AS n WHERE EXISTS (SELECT FROM t WHERE s = lpad(n::text, 1000, 'x'))";
@@ -210,10 +210,10 @@ async fn staged((client, other): (&Client, &Client), before: &str, meanwhile: &s
     copied.map(|_| is_swapped)
 }
 
-async fn shows(client: &Client, query: &str, wanted: &str) {
+async fn shows(client: &Client, query: &str, expected: &str) {
     tests::wait::until(query, tests::cluster::READY_LIMIT, || async {
-        let shown = rows(client, query).await;
-        anyhow::ensure!(shown == wanted, "{shown}");
+        let shown_rows = rows(client, query).await;
+        anyhow::ensure!(shown_rows == expected, "{shown_rows}");
         Ok(())
     })
     .await;
@@ -316,9 +316,10 @@ async fn statistics_skip_blocks_but_not_their_newer_rows() {
     let cluster = Cluster::start_ready(1).await;
     let client = cluster.nodes()[0].connect().await.unwrap();
     rows(&client, "SET flaredb.columnar = 'force'").await;
-    let made = "g AS id, g::int8 * 2 AS n, date '2000-01-01' + g / 100 AS day, (g / 4.0)::numeric(12, 2) AS price";
+    let select_list =
+        "g AS id, g::int8 * 2 AS n, date '2000-01-01' + g / 100 AS day, (g / 4.0)::numeric(12, 2) AS price";
     rows(&client, "CREATE TABLE t (id int PRIMARY KEY, n int8, day date, price numeric(12, 2))").await;
-    rows(&client, &format!("INSERT INTO t SELECT {made} FROM generate_series(1, 70000) g")).await;
+    rows(&client, &format!("INSERT INTO t SELECT {select_list} FROM generate_series(1, 70000) g")).await;
     rows(&client, "ANALYZE t").await;
     rows(&client, "UPDATE t SET n = 7, day = '2000-01-01', price = 0.5 WHERE id = 60000").await;
     for (condition, expected) in [

@@ -59,7 +59,9 @@ async fn stores_send_less_and_the_answers_stay() {
     for (query, on_stores) in QUERIES {
         let plan = rows(&gateways[0], &format!("EXPLAIN {query}")).await;
         assert!(
-            plan.lines().filter_map(|line| line.split_once("on stores: ")).any(|(_, own)| own.contains(on_stores)),
+            plan.lines()
+                .filter_map(|line| line.split_once("on stores: "))
+                .any(|(_, candidate)| candidate.contains(on_stores)),
             "{plan}"
         );
         let expected = rows(&by_rows, query).await;

@@ -22,8 +22,8 @@ async fn sessions(cluster: &Cluster) -> [Client; 3] {
 async fn statistics_add_up_over_nodes() {
     let cluster = Cluster::start_ready(3).await;
     let [a, b, viewer] = sessions(&cluster).await;
-    let made = "CREATE EXTENSION pg_stat_statements; CREATE ROLE clerk; CREATE TABLE t (id int PRIMARY KEY, n int UNIQUE, m int)";
-    rows(&a, made).await;
+    let setup = "CREATE EXTENSION pg_stat_statements; CREATE ROLE clerk; CREATE TABLE t (id int PRIMARY KEY, n int UNIQUE, m int)";
+    rows(&a, setup).await;
     rows(&a, "INSERT INTO t VALUES (1, 1, 1)").await;
     rows(&b, "INSERT INTO t VALUES (2, 2, 2)").await;
     rows(&b, "INSERT INTO t VALUES (2, 0, 0), (3, 3, 3) ON CONFLICT (id) DO UPDATE SET m = 5").await;
@@ -72,8 +72,8 @@ async fn counters_follow_the_events_of_other_nodes() {
         FROM pg_stat_database WHERE datname = current_database()";
     rows(&viewer, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE state LIKE '%aborted%'").await;
     wait::until("the session has ended", LIMIT, || async {
-        let shown = rows(&viewer, database).await;
-        ensure!(shown == "1|1|t|t", "{shown}");
+        let shown_rows = rows(&viewer, database).await;
+        ensure!(shown_rows == "1|1|t|t", "{shown_rows}");
         Ok(())
     })
     .await;

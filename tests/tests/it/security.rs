@@ -69,7 +69,8 @@ fn login_rules_choose_the_method() {
     let cluster = with_password(1);
     let certs = cluster.certs();
     cert(certs, &["create-client", "ann"]).unwrap();
-    let shown = |user: &str| format!("user={user} sslcert={certs}/client.ann.crt sslkey={certs}/client.ann.key");
+    let with_certificate =
+        |user: &str| format!("user={user} sslcert={certs}/client.ann.crt sslkey={certs}/client.ann.key");
     let rules = "host all eve all reject\nhostssl all +staff 127.0.0.0/8 cert\nhost all postgres all scram-sha-256";
     let setup = format!(
         "CREATE ROLE staff; CREATE USER ann IN ROLE staff; CREATE USER bob IN ROLE staff; ALTER SYSTEM SET hba = '{rules}'"
@@ -77,13 +78,13 @@ fn login_rules_choose_the_method() {
     psql(&cluster, POSTGRES, &setup).unwrap();
     let row = psql(&cluster, POSTGRES, "SELECT * FROM pg_hba_file_rules WHERE line_number = 2").unwrap();
     assert_eq!(row, "2|hostssl|{all}|{+staff}|127.0.0.0|255.0.0.0|cert|{clientcert=verify-full}|");
-    assert_eq!(psql(&cluster, &shown("ann"), "SELECT current_user").unwrap(), "ann");
-    refused(psql(&cluster, &shown("bob"), "SELECT 1"), "certificate authentication failed");
+    assert_eq!(psql(&cluster, &with_certificate("ann"), "SELECT current_user").unwrap(), "ann");
+    refused(psql(&cluster, &with_certificate("bob"), "SELECT 1"), "certificate authentication failed");
     refused(psql(&cluster, "user=ann", "SELECT 1"), "requires a valid client certificate");
     refused(psql(&cluster, "user=eve", "SELECT 1"), "rejects connection");
     refused(psql(&cluster, "user=carl", "SELECT 1"), "no pg_hba.conf entry");
     for sql in ["ALTER SYSTEM RESET hba", "TABLE pg_hba_file_rules", "TABLE flaredb.stores"] {
-        refused(psql(&cluster, &shown("ann"), sql), "42501");
+        refused(psql(&cluster, &with_certificate("ann"), sql), "42501");
     }
     refused(psql(&cluster, POSTGRES, "ALTER SYSTEM SET hba = 'host all all'"), "22023");
 
@@ -263,14 +264,14 @@ async fn ten_thousand_silent_connections_keep_no_client_out() {
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).unwrap();
     // To stay below this test's own open-file limit, drop its oldest sockets. The node has closed those connections
     // long before.
-    let kept = files.maximum.map_or(usize::MAX, |most| most as usize - 100);
+    let connection_limit = files.maximum.map_or(usize::MAX, |most| most as usize - 100);
     for (address, count) in
         [(format!("127.0.0.1:{}", node.sql_port()), 10_000), (node.address(), 2_000), (node.http_address(), 1_000)]
     {
         let mut silent = std::collections::VecDeque::new();
         for number in 1..=count {
             silent.push_front(TcpStream::connect(&address).await.unwrap());
-            silent.truncate(kept);
+            silent.truncate(connection_limit);
             if number % 50 == 0 {
                 assert_eq!(rows(&session, "SELECT 1").await, "1");
             }

@@ -37,7 +37,7 @@ async fn sessions_are_seen_cancelled_and_ended_from_other_nodes() {
         (named(&cluster, 0, "holder").await, named(&cluster, 1, "waiter").await, named(&cluster, 2, "viewer").await);
     holder.batch_execute("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0)").await.unwrap();
     holder.batch_execute("BEGIN; UPDATE t SET n = 1 WHERE id = 1").await.unwrap();
-    let own: i32 = waiter.query_one("SELECT pg_backend_pid()", &[]).await.unwrap().get(0);
+    let waiter_pid: i32 = waiter.query_one("SELECT pg_backend_pid()", &[]).await.unwrap().get(0);
 
     let (update, pid) = tokio::join!(waiter.batch_execute("UPDATE t SET n = 2 WHERE id = 1"), async {
         let pid = waiting(&viewer, "waiter").await;
@@ -54,7 +54,7 @@ async fn sessions_are_seen_cancelled_and_ended_from_other_nodes() {
         assert!(cancelled);
         pid
     });
-    assert_eq!((update.unwrap_err().code(), pid), (Some(&SqlState::QUERY_CANCELED), own));
+    assert_eq!((update.unwrap_err().code(), pid), (Some(&SqlState::QUERY_CANCELED), waiter_pid));
     assert!(waiter.batch_execute("SELECT 1").await.is_ok(), "only the statement ended");
 
     let nobody: bool = viewer.query_one("SELECT pg_terminate_backend(2147483647)", &[]).await.unwrap().get(0);
@@ -223,10 +223,10 @@ async fn advisory_locks_hold_between_nodes() {
     a.batch_execute("COMMIT; SELECT pg_advisory_unlock_all(); SELECT pg_advisory_lock(1)").await.unwrap();
     b.batch_execute("SELECT pg_advisory_lock(2)").await.unwrap();
     let ask = async |client: &Client, lock: &str| {
-        let asked = client.batch_execute(lock).await;
+        let outcome = client.batch_execute(lock).await;
         // Even if the statement failed, the session still holds its earlier locks.
         client.batch_execute("SELECT pg_advisory_unlock_all()").await.unwrap();
-        asked
+        outcome
     };
     let (first, second) = tokio::join!(ask(&a, "SELECT pg_advisory_lock(2)"), ask(&b, "SELECT pg_advisory_lock(1)"));
     let deadlock = [first, second].into_iter().filter_map(Result::err).collect::<Vec<_>>();
@@ -239,15 +239,15 @@ async fn advisory_locks_hold_between_nodes() {
 async fn crosswise((a, b, viewer): (&Client, &Client, &Client), [first, second]: [&str; 2]) -> Duration {
     a.batch_execute(&format!("BEGIN; {first}")).await.unwrap();
     b.batch_execute(&format!("BEGIN; {second}")).await.unwrap();
-    let told = async |client: &Client, statement: &str| {
+    let error_of = async |client: &Client, statement: &str| {
         let result = client.batch_execute(statement).await;
         let at = Instant::now();
         client.batch_execute("ROLLBACK; SELECT pg_advisory_unlock_all()").await.unwrap();
         (result, at)
     };
-    let (earlier, (began, later)) = tokio::join!(told(a, second), async {
+    let (earlier, (began, later)) = tokio::join!(error_of(a, second), async {
         waiting(viewer, "a").await;
-        (Instant::now(), told(b, first).await)
+        (Instant::now(), error_of(b, first).await)
     });
     let failed: Vec<_> = [earlier, later].into_iter().filter_map(|(result, at)| Some((result.err()?, at))).collect();
     let [(error, at)] = &failed[..] else { panic!("{first}, {second}: {failed:?}") };
@@ -324,7 +324,7 @@ async fn an_advisory_lock_outlives_its_queues_leader_and_not_its_node() {
 async fn listener(cluster: &Cluster, node: usize) -> (Client, UnboundedReceiver<(String, String)>) {
     let connection = cluster.nodes()[node].connection();
     let (client, mut connection) = tokio_postgres::connect(&connection, NoTls).await.expect("the node serves");
-    let (sender, told) = unbounded_channel();
+    let (sender, notifications) = unbounded_channel();
     tokio::spawn(async move {
         while let Some(Ok(message)) = poll_fn(|cx| connection.poll_message(cx)).await {
             if let AsyncMessage::Notification(n) = message {
@@ -332,12 +332,12 @@ async fn listener(cluster: &Cluster, node: usize) -> (Client, UnboundedReceiver<
             }
         }
     });
-    (client, told)
+    (client, notifications)
 }
 
 /// Returns a listener's next notification.
-async fn next(told: &mut UnboundedReceiver<(String, String)>) -> (String, String) {
-    let next = tokio::time::timeout(LIMIT, told.recv()).await.expect("a notification comes in time");
+async fn next(notifications: &mut UnboundedReceiver<(String, String)>) -> (String, String) {
+    let next = tokio::time::timeout(LIMIT, notifications.recv()).await.expect("a notification comes in time");
     next.expect("the session goes on")
 }
 
@@ -357,9 +357,9 @@ async fn notifications_come_with_their_commit_and_in_its_order() {
     let all = "BEGIN; NOTIFY jobs, 'a'; NOTIFY jobs, 'a'; SAVEPOINT s; NOTIFY jobs, 'taken back'; ROLLBACK TO s;
                SELECT pg_notify('jobs', 'b' || g) FROM generate_series(1, 3) AS g(g); COMMIT";
     sender.batch_execute(all).await.unwrap();
-    for told in [&mut near_told, &mut far_told] {
+    for notifications in [&mut near_told, &mut far_told] {
         for text in ["a", "b1", "b2", "b3"] {
-            assert_eq!(next(told).await, say(text));
+            assert_eq!(next(notifications).await, say(text));
         }
     }
     // Notifications from several sessions reach all listeners in the same order.

@@ -75,9 +75,9 @@ async fn least_progress(client: &Client) -> anyhow::Result<i64> {
 
 /// Waits for five more writes in every warehouse. A single write would not prove progress, since a transaction in
 /// flight may commit after its node has died.
-async fn all_terminals_progress(what: &str, client: &Client) {
-    let before = wait::until(what, PROGRESS_LIMIT, || least_progress(client)).await;
-    wait::until(what, PROGRESS_LIMIT, || async {
+async fn all_terminals_progress(description: &str, client: &Client) {
+    let before = wait::until(description, PROGRESS_LIMIT, || least_progress(client)).await;
+    wait::until(description, PROGRESS_LIMIT, || async {
         let now = least_progress(client).await?;
         ensure!(now >= before + 5, "from {before} to {now}");
         Ok(())

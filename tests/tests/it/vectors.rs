@@ -51,19 +51,19 @@ impl Workload {
             (cluster.nodes()[0].connect().await.unwrap(), cluster.nodes()[1].connect().await.unwrap());
         for step in 0..8 {
             let (id, to) = (self.random.random_range(1..ROWS + ROWS / 3), self.random.random_range(0..LENGTH));
-            let mut own = self.model.clone();
+            let mut model = self.model.clone();
             let upsert =
                 format!("INSERT INTO t VALUES ({id}, '[{to},0]') ON CONFLICT (id) DO UPDATE SET v = excluded.v");
             let (write, from) = match step % 3 {
-                0 => (format!("DELETE FROM t WHERE id = {id}"), own.remove(&id)),
-                _ => (upsert, own.insert(id, to)),
+                0 => (format!("DELETE FROM t WHERE id = {id}"), model.remove(&id)),
+                _ => (upsert, model.insert(id, to)),
             };
             let places = [from.unwrap_or(to), to];
             rows(&writer, &format!("BEGIN; {write}")).await;
-            check(&writer, &own, places[step % 2], 1).await;
+            check(&writer, &model, places[step % 2], 1).await;
             rows(&writer, if step % 4 == 3 { "ROLLBACK" } else { "COMMIT" }).await;
             if step % 4 != 3 {
-                self.model = own;
+                self.model = model;
             }
             for place in places {
                 check(&reader, &self.model, place, if step == 7 { 100 } else { 1 }).await;
@@ -89,11 +89,11 @@ async fn split(node: &Node) {
     // An index follows its table's rows, which are no larger. So the second split falls into it.
     for count in [2, 3] {
         wait::until("the last region is split", LIMIT, || async move {
-            let known = regions(node)?;
-            if let Some(last) = known.last().filter(|_| known.len() < count) {
+            let known_regions = regions(node)?;
+            if let Some(last) = known_regions.last().filter(|_| known_regions.len() < count) {
                 node.ctl(&["region", "split", last, "--at-half"])?;
             }
-            ensure!(known.len() >= count, "{known:?}");
+            ensure!(known_regions.len() >= count, "{known_regions:?}");
             Ok(())
         })
         .await;

@@ -350,7 +350,7 @@ impl Committer {
                 }
                 self.fail(error, effects);
             }
-            Event::Deadline(why) => self.fail(Error::Unavailable(why), effects),
+            Event::Deadline(reason) => self.fail(Error::Unavailable(reason), effects),
             Event::Timestamp(_)
             | Event::Validated(_)
             | Event::Committed(_)
@@ -399,7 +399,7 @@ impl Committer {
                 }
                 let error = match event {
                     Event::Validated(Err(error)) => error,
-                    Event::Deadline(why) => Error::Unavailable(why),
+                    Event::Deadline(reason) => Error::Unavailable(reason),
                     _ => unreachable!("matched above"),
                 };
                 self.fail(error, effects);
@@ -419,7 +419,7 @@ impl Committer {
                 self.phase = Phase::Committing { id, run, commit_ts, sent: 1, lost: false };
             }
             Event::Timestamp(Err(error)) => self.fail(error, effects),
-            Event::Deadline(why) => self.fail(Error::Unavailable(why), effects),
+            Event::Deadline(reason) => self.fail(Error::Unavailable(reason), effects),
             _ => {}
         }
     }
@@ -460,10 +460,10 @@ impl Committer {
                 self.locked.push(run);
                 if lost && !settled { self.ask(error, Some(commit_ts), effects) } else { self.fail(error, effects) }
             }
-            Event::Deadline(why) => {
+            Event::Deadline(reason) => {
                 let (run, lost) = (run.clone(), *lost);
                 self.locked.push(run);
-                let error = Error::Unavailable(why);
+                let error = Error::Unavailable(reason);
                 if lost { self.ask(error, Some(commit_ts), effects) } else { self.fail(error, effects) }
             }
             _ => {}
@@ -474,7 +474,10 @@ impl Committer {
         let Phase::Asking { otherwise, commit_ts, asked } = &mut self.phase else { return };
         match event {
             Event::Outcome(Some(ts)) => {
-                assert!(commit_ts.is_none_or(|own| own == ts), "committed at another timestamp than was asked for");
+                assert!(
+                    commit_ts.is_none_or(|chosen_ts| chosen_ts == ts),
+                    "committed at another timestamp than was asked for"
+                );
                 self.committed(ts, effects);
             }
             Event::Outcome(None) => {
@@ -486,8 +489,8 @@ impl Committer {
                 *asked += 1;
             }
             Event::IsCommitted(_, ts) => self.committed(ts, effects),
-            Event::Deadline(why) => {
-                let error = Error::CommitUnknown(format!("{why}; before that: {otherwise}"));
+            Event::Deadline(reason) => {
+                let error = Error::CommitUnknown(format!("{reason}; before that: {otherwise}"));
                 self.finish(Err(error), effects);
             }
             _ => {}

@@ -187,7 +187,7 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
     let client = job.job.client.clone();
     let latest = client.inner.clock.now() + COMMIT_MEMORY;
     let mut deadline = Deadline(client.deadline().0.min(latest));
-    let mut asked = false;
+    let mut is_requested = false;
     let mut waiting: VecDeque<Effect> = committer.step(Event::Start).into();
     let mut doing: FuturesUnordered<PendingEffect> = FuturesUnordered::new();
     let mut heartbeat_armed = false;
@@ -208,8 +208,8 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
                 Effect::Finish(outcome) => return job.job.reads.end(outcome),
                 Effect::CommitRest { runs, commit_ts } => job.commit_rest(runs, commit_ts),
                 Effect::Rollback { runs } => job.roll_back(runs),
-                Effect::AskPrimary { .. } if !asked => {
-                    asked = true;
+                Effect::AskPrimary { .. } if !is_requested => {
+                    is_requested = true;
                     // Extend the deadline to ask for the outcome, but never beyond `latest`. After that time the
                     // primary's commit record may be deleted, and a committed transaction could look rolled back.
                     deadline = Deadline(
@@ -221,8 +221,8 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
                     step(&mut committer, &mut waiting, Event::Refused(id, Error::Conflict { key: lock.key }));
                 }
                 _ if client.is_late(deadline) => {
-                    let why = format!("the commit of transaction {} ran out of time", job.job.start_ts);
-                    step(&mut committer, &mut waiting, Event::Deadline(why));
+                    let reason = format!("the commit of transaction {} ran out of time", job.job.start_ts);
+                    step(&mut committer, &mut waiting, Event::Deadline(reason));
                 }
                 effect => {
                     // The usual case: one request, nothing else to wait for.
@@ -529,11 +529,11 @@ impl Job {
                 tracing::debug!(start_ts = %self.job.start_ts, why, "request of a commit is routed again");
                 Ok(Err(Event::Again(id, pause.unwrap_or_default())))
             }
-            Attempt::Lost(why) if self.job.client.inner.config.plant.has(Planted::LostIsRefused) => {
-                Err(Error::Unavailable(why))
+            Attempt::Lost(reason) if self.job.client.inner.config.plant.has(Planted::LostIsRefused) => {
+                Err(Error::Unavailable(reason))
             }
-            Attempt::Lost(why) => {
-                tracing::debug!(start_ts = %self.job.start_ts, why, "request of a commit is repeated");
+            Attempt::Lost(reason) => {
+                tracing::debug!(start_ts = %self.job.start_ts, why = reason, "request of a commit is repeated");
                 Ok(Err(Event::Lost(id)))
             }
             Attempt::Failed(error) => Err(error),

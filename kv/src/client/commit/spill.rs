@@ -234,19 +234,19 @@ impl Txn {
     /// Fails with [`Error::TooLarge`] if that is not enough, because other transactions share the rows.
     pub(crate) async fn make_room_for_locks(&self) -> Result<(), Error> {
         let limit = self.inner.client.inner.config.spill_rows;
-        let held = || self.state().map(|state| state.locks.len());
-        if held()? <= limit {
+        let lock_count = || self.state().map(|state| state.locks.len());
+        if lock_count()? <= limit {
             return Ok(());
         }
         self.spill().await?;
-        if held()? > limit - limit / 8 && !self.is_serializable() {
+        if lock_count()? > limit - limit / 8 && !self.is_serializable() {
             Box::pin(self.pack_shared_locks()).await?;
         }
-        if held()? > limit - limit / 8 {
+        if lock_count()? > limit - limit / 8 {
             Box::pin(self.escalate_shared_locks()).await?;
             self.spill().await?;
         }
-        match held()? > limit {
+        match lock_count()? > limit {
             true => Err(Error::TooLarge(format!("a transaction shares the locks of at most {limit} rows with others"))),
             false => Ok(()),
         }

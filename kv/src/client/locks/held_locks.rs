@@ -310,54 +310,57 @@ mod tests {
 
     #[test]
     fn going_back_gives_up_what_was_locked_since() {
-        let mut held = HeldRows::default();
-        held.ask(&[key("a"), key("b")], RowLockMode::Share, STORE);
-        assert!(held.granted(&key("a"), RowLockMode::Share, Timestamp(5), PLACE));
-        held.forget(&key("b"));
-        let place = held.count();
-        held.ask(&[key("a"), key("c")], RowLockMode::Update, STORE);
-        assert!(held.granted(&key("a"), RowLockMode::Update, Timestamp(5), PLACE));
-        assert_eq!(held.take_since(place), BTreeMap::from([(STORE, vec![key("c")])]));
-        assert_eq!((held.seen(&key("a"), RowLockMode::Update), held.version(&key("b"))), (Some(Timestamp(5)), None));
-        assert_eq!(held.take_since(0), BTreeMap::from([(STORE, vec![key("a")])]));
-        assert!(held.is_empty());
+        let mut held_rows = HeldRows::default();
+        held_rows.ask(&[key("a"), key("b")], RowLockMode::Share, STORE);
+        assert!(held_rows.granted(&key("a"), RowLockMode::Share, Timestamp(5), PLACE));
+        held_rows.forget(&key("b"));
+        let place = held_rows.count();
+        held_rows.ask(&[key("a"), key("c")], RowLockMode::Update, STORE);
+        assert!(held_rows.granted(&key("a"), RowLockMode::Update, Timestamp(5), PLACE));
+        assert_eq!(held_rows.take_since(place), BTreeMap::from([(STORE, vec![key("c")])]));
+        assert_eq!(
+            (held_rows.seen(&key("a"), RowLockMode::Update), held_rows.version(&key("b"))),
+            (Some(Timestamp(5)), None)
+        );
+        assert_eq!(held_rows.take_since(0), BTreeMap::from([(STORE, vec![key("a")])]));
+        assert!(held_rows.is_empty());
     }
 
     #[test]
     fn what_is_retained_is_given_up_alone() {
-        let mut held = HeldRows::default();
-        held.ask(&[key("a"), key("b")], RowLockMode::Share, STORE);
-        held.retain(&[held.proof(&key("b"))]);
-        assert_eq!(held.take_since(0), BTreeMap::from([(STORE, vec![key("b")])]));
+        let mut held_rows = HeldRows::default();
+        held_rows.ask(&[key("a"), key("b")], RowLockMode::Share, STORE);
+        held_rows.retain(&[held_rows.proof(&key("b"))]);
+        assert_eq!(held_rows.take_since(0), BTreeMap::from([(STORE, vec![key("b")])]));
     }
 
     #[test]
     fn a_row_whose_key_alone_is_shared_may_change() {
-        let mut held = HeldRows::default();
-        held.ask(&[key("a")], RowLockMode::KeyShare, STORE);
-        assert!(held.granted(&key("a"), RowLockMode::KeyShare, Timestamp(5), PLACE));
-        assert!(held.granted(&key("a"), RowLockMode::KeyShare, Timestamp(6), PLACE));
-        assert!(held.granted(&key("a"), RowLockMode::NoKeyUpdate, Timestamp(7), PLACE));
-        assert_eq!(held.version(&key("a")), Some(Timestamp(7)));
-        assert!(!held.granted(&key("a"), RowLockMode::NoKeyUpdate, Timestamp(8), PLACE));
+        let mut held_rows = HeldRows::default();
+        held_rows.ask(&[key("a")], RowLockMode::KeyShare, STORE);
+        assert!(held_rows.granted(&key("a"), RowLockMode::KeyShare, Timestamp(5), PLACE));
+        assert!(held_rows.granted(&key("a"), RowLockMode::KeyShare, Timestamp(6), PLACE));
+        assert!(held_rows.granted(&key("a"), RowLockMode::NoKeyUpdate, Timestamp(7), PLACE));
+        assert_eq!(held_rows.version(&key("a")), Some(Timestamp(7)));
+        assert!(!held_rows.granted(&key("a"), RowLockMode::NoKeyUpdate, Timestamp(8), PLACE));
     }
 
     #[test]
     fn a_lock_that_was_lost_in_between_is_noticed() {
-        let mut held = HeldRows::default();
-        held.ask(&[key("a")], RowLockMode::Update, STORE);
-        assert!(held.granted(&key("a"), RowLockMode::Update, Timestamp(5), PLACE));
-        assert!(!held.granted(&key("a"), RowLockMode::Update, Timestamp(6), PLACE));
+        let mut held_rows = HeldRows::default();
+        held_rows.ask(&[key("a")], RowLockMode::Update, STORE);
+        assert!(held_rows.granted(&key("a"), RowLockMode::Update, Timestamp(5), PLACE));
+        assert!(!held_rows.granted(&key("a"), RowLockMode::Update, Timestamp(6), PLACE));
     }
 
     #[test]
     fn a_lock_of_a_later_leader_proves_nothing_about_the_time_before() {
-        let mut held = HeldRows::default();
-        held.ask(&[key("a")], RowLockMode::KeyShare, STORE);
-        assert_eq!(held.proof(&key("a")).place, None);
-        assert!(held.granted(&key("a"), RowLockMode::KeyShare, Timestamp(5), PLACE));
+        let mut held_rows = HeldRows::default();
+        held_rows.ask(&[key("a")], RowLockMode::KeyShare, STORE);
+        assert_eq!(held_rows.proof(&key("a")).place, None);
+        assert!(held_rows.granted(&key("a"), RowLockMode::KeyShare, Timestamp(5), PLACE));
         let later = LockScope { term: Term(6), ..PLACE };
-        assert!(held.granted(&key("a"), RowLockMode::Update, Timestamp(5), later));
-        assert_eq!(held.proof(&key("a")).place, Some(PLACE));
+        assert!(held_rows.granted(&key("a"), RowLockMode::Update, Timestamp(5), later));
+        assert_eq!(held_rows.proof(&key("a")).place, Some(PLACE));
     }
 }

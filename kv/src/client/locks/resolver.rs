@@ -114,7 +114,7 @@ impl Client {
         deadline: Deadline,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let why =
+            let reason =
                 || format!("key {} is locked by transaction {}", crate::error::abridged(&lock.key), lock.start_ts);
             match self.outcome_of(lock, wait.read_ts, deadline).await? {
                 TxnOutcome::Committed(commit_ts) => self.resolve(lock, commit_ts, wait.neighbours, deadline).await,
@@ -125,7 +125,7 @@ impl Client {
                 }
                 TxnOutcome::Alive(_) if wait.yields && lock.spilled => Err(Error::Conflict { key: lock.key.clone() }),
                 TxnOutcome::Alive(_) | TxnOutcome::Absent => {
-                    self.pause(&mut wait.backoff, Duration::ZERO, deadline, &why()).await
+                    self.pause(&mut wait.backoff, Duration::ZERO, deadline, &reason()).await
                 }
             }
         })

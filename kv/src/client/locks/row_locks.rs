@@ -243,7 +243,7 @@ impl Txn {
         lock: &RowLock,
         snapshot: Option<Timestamp>,
     ) -> Result<Vec<LockedRow>, Error> {
-        let (mut ask, mut own) = (Vec::with_capacity(keys.len()), Vec::with_capacity(keys.len()));
+        let (mut ask, mut own_writes) = (Vec::with_capacity(keys.len()), Vec::with_capacity(keys.len()));
         {
             let state = self.state()?;
             for key in keys {
@@ -252,7 +252,7 @@ impl Txn {
                 if version.is_none_or(|version| snapshot.is_some_and(|snapshot| version > snapshot)) {
                     ask.push(key.clone());
                 }
-                own.push(write.map(|write| (write, version, state.reinserted.contains_key(key))));
+                own_writes.push(write.map(|write| (write, version, state.reinserted.contains_key(key))));
             }
         }
         let mut rows = self.lock_any_order(keys, ask, lock, snapshot).await?;
@@ -260,8 +260,8 @@ impl Txn {
             let newer = rows.iter_mut().zip(keys).filter(|(_, key)| substitute.newer_keys().contains(*key));
             newer.for_each(|(row, _)| row.commit_ts = row.commit_ts.max(substitute.ts.next()));
         }
-        for (row, own) in rows.iter_mut().zip(own) {
-            let Some(((generation, value), version, is_reinserted)) = own else { continue };
+        for (row, own_write) in rows.iter_mut().zip(own_writes) {
+            let Some(((generation, value), version, is_reinserted)) = own_write else { continue };
             (row.value, row.own_change) = (value, self.change_in(generation));
             // A key that this transaction has inserted after a concurrent delete holds a new row. The delete has not
             // changed that row, so do not report its commit timestamp.
@@ -281,21 +281,26 @@ impl Txn {
     async fn lock_any_order(
         &self,
         keys: &[Bytes],
-        mut ask: Vec<Bytes>,
+        mut requested_keys: Vec<Bytes>,
         lock: &RowLock,
         snapshot: Option<Timestamp>,
     ) -> Result<Vec<LockedRow>, Error> {
-        ask.sort_unstable();
-        ask.dedup();
-        let rows = match ask.len() {
+        requested_keys.sort_unstable();
+        requested_keys.dedup();
+        let rows = match requested_keys.len() {
             0 => Vec::new(),
-            2.. if lock.on_locked == OnLocked::Skip => Box::pin(self.lock_in_parallel(&ask, lock, snapshot)).await?,
-            _ => self.lock_stored(&ask, lock, snapshot).await?,
+            2.. if lock.on_locked == OnLocked::Skip => {
+                Box::pin(self.lock_in_parallel(&requested_keys, lock, snapshot)).await?
+            }
+            _ => self.lock_stored(&requested_keys, lock, snapshot).await?,
         };
-        if ask == keys {
+        if requested_keys == keys {
             return Ok(rows);
         }
-        Ok(keys.iter().map(|key| ask.binary_search(key).map(|at| rows[at].clone()).unwrap_or_default()).collect())
+        Ok(keys
+            .iter()
+            .map(|key| requested_keys.binary_search(key).map(|at| rows[at].clone()).unwrap_or_default())
+            .collect())
     }
 
     /// Locks rows in all their regions in parallel. Only for SKIP LOCKED: it never waits, so it cannot deadlock by
@@ -411,7 +416,7 @@ impl Txn {
             OnLocked::Refuse => RowLockPolicy::Refuse,
             OnLocked::Skip => RowLockPolicy::Skip,
         };
-        let (held, downgrades) = {
+        let (held_keys, downgrades) = {
             let state = self.state()?;
             (keys.iter().filter(|key| state.locks.version(key).is_some()).cloned().collect(), state.locks.downgrades())
         };
@@ -425,7 +430,7 @@ impl Txn {
             label: lock.label.slice(..lock.label.len().min(MAX_LABEL_BYTES)),
             spilled: self.may_have_spilled(keys),
             twin: self.twin().0,
-            held,
+            held: held_keys,
             downgrades,
             snapshot_ts,
         })
@@ -618,12 +623,12 @@ impl Client {
         while let Some(first) = rest.first() {
             let route = self.locate(&first.key, deadline).await?;
             let inside = rest.partition_point(|proof| route.region.range.contains(&proof.key)).clamp(1, MAX_KEYS);
-            let (asked, others) = rest.split_at(inside);
+            let (region_keys, others) = rest.split_at(inside);
             let granted = first.place.ok_or_else(|| Error::Conflict { key: first.key.clone() })?;
             let body = Body::RowLocks(RowLocksRequest {
                 start_ts: start_ts.0,
                 action: RowLocksAction::Check as i32,
-                keys: asked.iter().map(|proof| proof.key.clone()).collect(),
+                keys: region_keys.iter().map(|proof| proof.key.clone()).collect(),
                 granted: Some(granted.into()),
                 ..RowLocksRequest::default()
             });

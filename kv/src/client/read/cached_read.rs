@@ -22,7 +22,7 @@ impl Txn {
         let mut values = self.inner.client.inner.rpc.get_cached(read, keys)?;
         for (key, value) in keys.iter().zip(&mut values) {
             match state.own(key, self.generation()) {
-                BufferLookup::Value(own) => *value = Some(own),
+                BufferLookup::Value(own_value) => *value = Some(own_value),
                 BufferLookup::Gone => *value = None,
                 BufferLookup::Unknown => {}
             }

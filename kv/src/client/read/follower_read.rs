@@ -70,8 +70,8 @@ impl Client {
 
     /// Returns a timestamp from PD that is at most `age` old by this node's clock. Usually needs no request.
     pub async fn recent_timestamp(&self, age: Duration) -> Result<Timestamp, Error> {
-        let (ts, asked) = *self.inner.recent.lock();
-        if ts != Timestamp::ZERO && self.inner.clock.now().since(asked) < age {
+        let (ts, requested_at) = *self.inner.recent.lock();
+        if ts != Timestamp::ZERO && self.inner.clock.now().since(requested_at) < age {
             return Ok(ts);
         }
         self.timestamp().await
@@ -79,16 +79,19 @@ impl Client {
 
     /// Returns this node's store if it has a replica of the region, and the leader is elsewhere.
     pub(in crate::client) fn own_follower(&self, route: &Route) -> Option<StoreId> {
-        self.inner.rpc.local_store().filter(|own| *own != route.store && route.region.peer_on(*own).is_some())
+        self.inner
+            .rpc
+            .local_store()
+            .filter(|local_store| *local_store != route.store && route.region.peer_on(*local_store).is_some())
     }
 
     /// Sends a read to this node's own replica of a region whose leader is elsewhere. Returns `None` if there is no
     /// such replica, or it refuses.
     pub(in crate::client) async fn ask_own(&self, route: &Route, body: Body, deadline: Deadline) -> Option<Reply> {
-        let own = self.own_follower(route)?;
+        let follower = self.own_follower(route)?;
         let request = self.request(route, body, self.remaining(deadline), ReadSource::Nearest);
         self.trips.iter().for_each(|trips| trips.add(route.region.id));
-        let reply = self.inner.rpc.call(own, request).await.ok()?;
+        let reply = self.inner.rpc.call(follower, request).await.ok()?;
         reply.response.region_error.is_none().then_some(reply)
     }
 }

@@ -127,8 +127,8 @@ fn answer(reply: Reply) -> Result<Result<Vec<KeyValue>, KeyErrorClass>, Error> {
 }
 
 /// Returns the error for a response whose type does not match the request.
-pub(crate) fn wrong_answer(what: &str) -> Error {
-    Error::Corrupt(format!("the answer to a {what} request is of another kind"))
+pub(crate) fn wrong_answer(description: &str) -> Error {
+    Error::Corrupt(format!("the answer to a {description} request is of another kind"))
 }
 
 /// Converts a store's key error into the final error for the caller. Kinds that the request should never get become

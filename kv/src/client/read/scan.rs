@@ -88,7 +88,7 @@ impl Scan {
         client: Client,
         (snapshot, from): (Snapshot, ReadSource),
         options: ScanOptions,
-        own: Vec<(Bytes, BufferLookup)>,
+        own_writes: Vec<(Bytes, BufferLookup)>,
         reader: Option<Arc<txn::Inner>>,
         spills: SpillReadView,
     ) -> Self {
@@ -99,7 +99,7 @@ impl Scan {
             snapshot,
             from,
             options,
-            own,
+            own: own_writes,
             reader,
             spills,
             rest,
@@ -228,29 +228,29 @@ impl Scan {
         let reverse = self.options.reverse;
         let from = self.own.partition_point(|(key, _)| *key < covered.start);
         let to = self.own.partition_point(|(key, _)| covered.end.is_empty() || *key < covered.end);
-        let mut own: Vec<&(Bytes, BufferLookup)> = self.own[from..to.max(from)].iter().collect();
+        let mut own_writes: Vec<&(Bytes, BufferLookup)> = self.own[from..to.max(from)].iter().collect();
         if reverse {
-            own.reverse();
+            own_writes.reverse();
         }
         let before = |a: &Bytes, b: &Bytes| if reverse { a > b } else { a < b };
-        let mut merged = Vec::with_capacity(stored.len() + own.len());
-        let mut own = own.into_iter().peekable();
-        let push_own = |merged: &mut Vec<(Bytes, Bytes)>, (key, own): &(Bytes, BufferLookup)| {
-            if let BufferLookup::Value(value) = own {
+        let mut merged = Vec::with_capacity(stored.len() + own_writes.len());
+        let mut own_writes = own_writes.into_iter().peekable();
+        let push_own = |merged: &mut Vec<(Bytes, Bytes)>, (key, own_write): &(Bytes, BufferLookup)| {
+            if let BufferLookup::Value(value) = own_write {
                 let value = if self.options.keys_only { Bytes::new() } else { value.clone() };
                 merged.push((key.clone(), value));
             }
         };
         for row in stored {
-            while let Some(write) = own.next_if(|(key, _)| before(key, &row.0)) {
+            while let Some(write) = own_writes.next_if(|(key, _)| before(key, &row.0)) {
                 push_own(&mut merged, write);
             }
-            match own.next_if(|(key, _)| *key == row.0) {
+            match own_writes.next_if(|(key, _)| *key == row.0) {
                 Some((_, BufferLookup::Unknown)) | None => merged.push(row),
                 Some(write) => push_own(&mut merged, write),
             }
         }
-        own.for_each(|write| push_own(&mut merged, write));
+        own_writes.for_each(|write| push_own(&mut merged, write));
         merged
     }
 }

@@ -145,12 +145,12 @@ fn merge(
     page: &mut SpanPage,
     span: &KeyRange,
     options: SpanOptions,
-    mut own: impl DoubleEndedIterator<Item = (Bytes, BufferLookup)>,
+    mut own_writes: impl DoubleEndedIterator<Item = (Bytes, BufferLookup)>,
 ) {
     let SpanOptions { limit, reverse } = options;
-    let own = std::iter::from_fn(|| if reverse { own.next_back() } else { own.next() });
-    let mut own = own.filter(|(_, write)| *write != BufferLookup::Unknown).peekable();
-    if own.peek().is_none() {
+    let own_writes = std::iter::from_fn(|| if reverse { own_writes.next_back() } else { own_writes.next() });
+    let mut own_writes = own_writes.filter(|(_, write)| *write != BufferLookup::Unknown).peekable();
+    if own_writes.peek().is_none() {
         return;
     }
     let stored = std::mem::take(&mut page.rows);
@@ -158,8 +158,8 @@ fn merge(
     let mut stored = stored.iter().peekable();
     loop {
         let ahead = stored.peek().map(|(key, _)| *key);
-        let write =
-            own.next_if(|(key, _)| ahead.is_none_or(|ahead| if reverse { **key >= *ahead } else { **key <= *ahead }));
+        let write = own_writes
+            .next_if(|(key, _)| ahead.is_none_or(|ahead| if reverse { **key >= *ahead } else { **key <= *ahead }));
         let row = stored.next_if(|(key, _)| write.as_ref().is_none_or(|(written, _)| **written == **key));
         let (key, value) = match (&write, row) {
             (Some((key, BufferLookup::Value(value))), _) => (&key[..], &value[..]),
@@ -240,7 +240,7 @@ impl Client {
             let pending = &spans[pages.len()..];
             let route = self.locate_span(pending[0], reverse, deadline).await?;
             let (spans, passed) = (parts_in(&route.region.range, pending, reverse), wait.passed());
-            let (read_ts, limit, asked) = (ts.0, limit as u64, spans.len());
+            let (read_ts, limit, span_count) = (ts.0, limit as u64, spans.len());
             let request = Body::ScanSpans(ScanSpansRequest { spans, read_ts, limit, max_bytes, reverse, own, passed });
             let reply = match std::mem::take(&mut ask_near) && self.own_follower(&route).is_some() {
                 true => Box::pin(self.ask_own(&route, request, deadline)).await,
@@ -251,7 +251,7 @@ impl Client {
             };
             let mut response = match reply.map(|reply| reply.response.body) {
                 None => continue,
-                Some(Some(kv_response::Body::ScanSpans(response))) if response.pages.len() <= asked => response,
+                Some(Some(kv_response::Body::ScanSpans(response))) if response.pages.len() <= span_count => response,
                 Some(_) => return Err(wrong_answer("span scan")),
             };
             max_bytes = max_bytes.saturating_sub(response.rows.len() as u64);

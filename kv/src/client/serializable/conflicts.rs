@@ -257,17 +257,17 @@ impl ConflictTracker {
     /// Call this before requesting that timestamp from PD. Returns `false` if there are no such reads.
     pub(in crate::client) fn begin_stamp(&self) -> bool {
         let mut state = self.state.lock();
-        let [mut asked, later] = state.unstamped.take().unwrap_or_default();
-        asked.add_all(&later);
-        let has_reads = asked.iter().next().is_some();
-        state.unstamped = has_reads.then(|| [asked, ReadSpans::default()]);
+        let [mut awaiting, later] = state.unstamped.take().unwrap_or_default();
+        awaiting.add_all(&later);
+        let has_reads = awaiting.iter().next().is_some();
+        state.unstamped = has_reads.then(|| [awaiting, ReadSpans::default()]);
         has_reads
     }
 
     /// Places the reads set aside by [`Self::begin_stamp`] at the timestamp `position` in the serial order.
     pub(in crate::client) fn stamp(&self, position: Timestamp) {
         let mut state = self.state.lock();
-        if let Some(spans) = state.unstamped.as_mut().map(|[asked, _]| std::mem::take(asked)) {
+        if let Some(spans) = state.unstamped.as_mut().map(|[awaiting, _]| std::mem::take(awaiting)) {
             state.remember(position, position, spans.to_list());
         }
     }

@@ -102,9 +102,9 @@ impl Client {
         while let Some(first) = spans.first() {
             let route = self.locate(&first.start, deadline).await?;
             let pieces: Vec<KeyRange> = spans.iter().map_while(|span| route.region.range.intersect(span)).collect();
-            let asked = pieces.iter().map(Into::into).collect();
+            let request_spans = pieces.iter().map(Into::into).collect();
             let request = ValidateRequest {
-                spans: asked,
+                spans: request_spans,
                 start_ts: start_ts.0,
                 at_ts: at.0,
                 snapshot_ts: snapshot.0,

@@ -126,8 +126,9 @@ impl Call<'_> {
                     Some(wider) => {
                         // The cached block lacks something that this scan needs, so rebuild it. The region may have
                         // been split since the block was built, so clip the block to the region.
-                        let own = block.range.intersect(&snapshot.region.range).unwrap_or_else(|| range.clone());
-                        Block::build(&read, &own, wider, limits)?.map(offer)
+                        let local_range =
+                            block.range.intersect(&snapshot.region.range).unwrap_or_else(|| range.clone());
+                        Block::build(&read, &local_range, wider, limits)?.map(offer)
                     }
                     None if self.inner.plant.has(Planted::StaleBlock) => Some((block, Vec::new())),
                     None if self.inner.plant.has(Planted::SkipNewerRows) && block.rules_out(&request.wanted) => {

@@ -135,14 +135,17 @@ impl Call<'_> {
     pub(super) fn latched_reader<'s>(&self, snapshot: &'s RegionSnapshot, keys: &[Bytes]) -> Reader<'s> {
         let cache = self.inner.caches.rows.read();
         let states = keys.iter().zip(cache.latest_of_each(keys));
-        let mut known = Vec::from_iter(states.filter_map(|(key, latest)| latest.map(|latest| (key.clone(), latest))));
+        let mut latest_states =
+            Vec::from_iter(states.filter_map(|(key, latest)| latest.map(|latest| (key.clone(), latest))));
         drop(cache);
         // Use the cached state only while this store has the leader lease in the snapshot's term. A later leader could
         // write these keys without taking this store's latches.
-        if !known.is_empty() && self.inner.store.leased(&Target { term: Some(snapshot.term), ..self.target }).is_none()
+        if !latest_states.is_empty()
+            && self.inner.store.leased(&Target { term: Some(snapshot.term), ..self.target }).is_none()
         {
-            known.clear();
+            latest_states.clear();
         }
-        Reader::for_keys(&*snapshot.engine, if known.len() == keys.len() { &[] } else { keys }).knowing(known)
+        Reader::for_keys(&*snapshot.engine, if latest_states.len() == keys.len() { &[] } else { keys })
+            .knowing(latest_states)
     }
 }

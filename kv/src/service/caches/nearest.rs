@@ -177,26 +177,26 @@ impl Call<'_> {
         range: &KeyRange,
         index: &[u8],
     ) -> Result<bool, MvccError> {
-        let own = keyspace::split_prefix(&range.start).and_then(|(space, table, id, _)| {
+        let index_range = keyspace::split_prefix(&range.start).and_then(|(space, table, id, _)| {
             keyspace::index_range(space, table, id).intersect(&snapshot.region.range)
         });
-        let Some(own) = own.filter(|own| !own.end.is_empty()) else { return Ok(false) };
+        let Some(index_range) = index_range.filter(|index_range| !index_range.end.is_empty()) else { return Ok(false) };
         let (cache, now) = (&self.inner.caches.graphs, self.inner.clock.now());
-        let need = cache.lock().need(index, &own, now);
+        let need = cache.lock().need(index, &index_range, now);
         if need != GraphNeed::Build {
             return Ok(need == GraphNeed::Wait);
         }
-        if !is_large(snapshot, &own)? {
+        if !is_large(snapshot, &index_range)? {
             return Ok(false);
         }
         let vectors = vectors.graph(index).map_err(MvccError::Pushdown)?;
         let graph = Arc::new(RwLock::new(Graph { vectors, recent: RecentVersions::default() }));
         let mut cache = cache.lock();
         // Another search may have started the build in the meantime.
-        if cache.need(index, &own, now) == GraphNeed::Build {
-            let id = cache.begin_build(Arc::clone(&graph), index, &own, now);
+        if cache.need(index, &index_range, now) == GraphNeed::Build {
+            let id = cache.begin_build(Arc::clone(&graph), index, &index_range, now);
             drop(cache);
-            self.start_build(id, graph, own);
+            self.start_build(id, graph, index_range);
         }
         Ok(true)
     }

@@ -39,7 +39,8 @@ impl Script {
         let mark = args.take_key("id").ok_or("id=")?.parse()?;
         let mut trees = Vec::new();
         for (id, node) in &self.nodes {
-            let verification = node.life.as_ref().and_then(|life| life.handle.verified(RegionId(region), mark));
+            let verification =
+                node.life.as_ref().and_then(|incarnation| incarnation.handle.verified(RegionId(region), mark));
             let Some(verification) = verification else {
                 writeln!(self.output, "s{id} has nothing to say")?;
                 continue;

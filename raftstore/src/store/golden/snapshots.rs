@@ -47,9 +47,9 @@ impl Script {
     /// Runs one snapshot task or transfer of a store. Returns whether there was one.
     pub(super) fn complete_snapshots(&mut self, id: u64) -> Result<bool, Box<dyn Error>> {
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(false) };
-        let Some(life) = &mut node.life else { return Ok(false) };
-        if let Some(task) = life.snapshots.tasks.pop_front() {
-            if let Some(mut taking) = life.snapshots.driver.start(task) {
+        let Some(incarnation) = &mut node.life else { return Ok(false) };
+        if let Some(task) = incarnation.snapshots.tasks.pop_front() {
+            if let Some(mut taking) = incarnation.snapshots.driver.start(task) {
                 let mut steps = 0;
                 while steps != node.steps_at_most && !taking.step()? {
                     steps += 1;
@@ -57,13 +57,13 @@ impl Script {
                 if steps == node.steps_at_most {
                     writeln!(self.output, "s{id} stops in the middle of taking a snapshot")?;
                 } else {
-                    life.snapshots.driver.taken(&taking);
+                    incarnation.snapshots.driver.taken(&taking);
                 }
             }
             self.hear(id)?;
             return Ok(true);
         }
-        let Ok(snapshot) = life.snapshots.on_their_way.try_recv() else { return Ok(false) };
+        let Ok(snapshot) = incarnation.snapshots.on_their_way.try_recv() else { return Ok(false) };
         let to = snapshot.to().0;
         let reachable = |id| self.nodes.get(id).is_some_and(|n| !n.cut_off);
         let receiver = self.nodes.get(&to).and_then(|n| n.life.as_ref());

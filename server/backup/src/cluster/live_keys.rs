@@ -32,7 +32,7 @@ pub(super) fn system_table(key: &[u8]) -> Option<u32> {
 /// Collects rows of the system tables into a run, without the records of temporary objects. Fails with XX001 if a
 /// record does not decode.
 pub fn permanent_catalog<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> SqlResult<SortedRun> {
-    let mut kept = SortedRunBuilder::default();
+    let mut builder = SortedRunBuilder::default();
     for (key, value) in rows {
         let is_left_out = match system_table(key) {
             Some(DESCRIPTORS) => is_temporary(&record::decode(value)?.schema),
@@ -41,10 +41,10 @@ pub fn permanent_catalog<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -
             _ => false,
         };
         if !is_left_out {
-            kept.push(key, value);
+            builder.push(key, value);
         }
     }
-    Ok(kept.sort()?)
+    Ok(builder.sort()?)
 }
 
 /// The key prefixes of one table.
@@ -102,7 +102,9 @@ impl LiveTables {
                 if (FIRST_USER_TABLE..large_object::storage_id(0)).contains(&storage_id) =>
             {
                 // Ids below those of user objects, such as that of the rows, exist in every table.
-                self.indexes.get(&storage_id).is_some_and(|known| index < FIRST_USER_TABLE || known.contains(&index))
+                self.indexes
+                    .get(&storage_id)
+                    .is_some_and(|index_ids| index < FIRST_USER_TABLE || index_ids.contains(&index))
             }
             Some(_) => true,
         }

@@ -50,14 +50,14 @@ pub struct BackupStatus {
 impl BackupStatus {
     /// Summarizes the stored state of a schedule.
     pub fn of(state: &BackupScheduleState) -> Self {
-        let known = |ts: u64| (ts != 0).then_some(Timestamp(ts));
+        let optional_ts = |ts: u64| (ts != 0).then_some(Timestamp(ts));
         let gap = (state.gap_since != 0 && state.restorable_from == 0)
             .then_some("the change log has a gap; later times are restorable once the next backup has finished");
         let errors = [state.log_error.as_str(), state.backup_error.as_str()];
         BackupStatus {
             location: state.schedule.as_ref().map(|schedule| schedule.location.clone()).unwrap_or_default(),
-            last_backup: known(state.last_backup),
-            restorable: known(state.restorable_from).map(|from| (from, from.max(Timestamp(state.logged_until)))),
+            last_backup: optional_ts(state.last_backup),
+            restorable: optional_ts(state.restorable_from).map(|from| (from, from.max(Timestamp(state.logged_until)))),
             error: errors.into_iter().find(|error| !error.is_empty()).or(gap).map(str::to_owned),
         }
     }
@@ -114,13 +114,13 @@ pub async fn check_backup_schedule(gateway: &Gateway, schedule: &BackupSchedule)
 pub async fn set_backup_schedule(gateway: &Gateway, schedule: Option<BackupSchedule>) -> SqlResult<()> {
     let txn = gateway.client().begin().await?;
     let old = read(&txn).await?;
-    let location = |schedule: &Option<BackupSchedule>| schedule.as_ref().map(|known| known.location.clone());
-    let (kept, ended) = match old {
+    let location = |schedule: &Option<BackupSchedule>| schedule.as_ref().map(|schedule| schedule.location.clone());
+    let (continued, ended) = match old {
         Some(old) if location(&old.schedule) == location(&schedule) => (Some(old), None),
         other => (None, other),
     };
     if schedule.is_some() {
-        let state = kept.unwrap_or(BackupScheduleState { id: txn.start_ts().0, ..Default::default() });
+        let state = continued.unwrap_or(BackupScheduleState { id: txn.start_ts().0, ..Default::default() });
         txn.put(key(), versioned(&BackupScheduleState { schedule, owner: 0, term: 0, ..state }))?;
     } else {
         txn.delete(key())?;

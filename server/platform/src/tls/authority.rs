@@ -51,8 +51,8 @@ impl CertificateAndKey {
         days: u16,
     ) -> anyhow::Result<CertificateAndKey> {
         let signer = KeyPair::from_pem(&self.key)?;
-        let (_, own) = x509_parser::pem::parse_x509_pem(self.certificate.as_bytes())?;
-        let fits = own.parse_x509()?.public_key().subject_public_key.data == signer.public_key_raw();
+        let (_, parsed) = x509_parser::pem::parse_x509_pem(self.certificate.as_bytes())?;
+        let fits = parsed.parse_x509()?.public_key().subject_public_key.data == signer.public_key_raw();
         anyhow::ensure!(fits, "the CA's key does not belong to the first certificate of ca.crt");
         let mut params = params(name, hosts, days)?;
         params.distinguished_name.push(DnType::OrganizationalUnitName, role.to_string());

@@ -130,9 +130,9 @@ async fn wait_ready(
 ) -> anyhow::Result<String> {
     let started = SystemClock.now();
     let progress = crate::progress::spinner("waiting for the cluster");
-    let mut why;
+    let mut reason;
     loop {
-        why = match client.cluster_status(ClusterStatusRequest {}).await.map(tonic::Response::into_inner) {
+        reason = match client.cluster_status(ClusterStatusRequest {}).await.map(tonic::Response::into_inner) {
             Ok(s) if s.ready && s.serves_sql => {
                 let mut table = Table::new(&["ready", "regions", "stores"]);
                 table.row(vec![json!(true), json!(s.regions), json!(s.stores.len())]);
@@ -150,9 +150,9 @@ async fn wait_ready(
             },
         };
         if SystemClock.now().since(started) >= patience {
-            bail!("not ready after {} s: {why}", patience.as_secs());
+            bail!("not ready after {} s: {reason}", patience.as_secs());
         }
-        progress.set_message(why.clone());
+        progress.set_message(reason.clone());
         SystemClock.sleep(LOOK_AGAIN_AFTER).await;
     }
 }

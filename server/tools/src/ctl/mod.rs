@@ -148,9 +148,9 @@ async fn one_ended(
     loop {
         let request = OperatorsRequest { id, finished: true, region_id: 0 };
         // A call can fail while PD's leadership moves; the next call reaches the new leader.
-        let asked = client.list_operators(request).await.map(|r| r.into_inner().operators.into_iter().next());
+        let operator = client.list_operators(request).await.map(|r| r.into_inner().operators.into_iter().next());
         let state = |s: &OperatorStatus| OperatorState::try_from(s.state).unwrap_or(OperatorState::Running);
-        let trouble = match asked {
+        let trouble = match operator {
             Ok(Some(status)) if state(&status) == OperatorState::Done => return Ok(Some(status)),
             Ok(Some(status)) if state(&status) != OperatorState::Running => {
                 let ended = state(&status).as_str_name().trim_start_matches("OPERATOR_STATE_").to_lowercase();
@@ -158,8 +158,8 @@ async fn one_ended(
             }
             Ok(Some(status)) => {
                 let next = status.steps.get(status.done as usize).cloned().unwrap_or_default();
-                let why = if status.outcome.is_empty() { String::new() } else { format!(" ({})", status.outcome) };
-                format!("it is at: {next}{why}")
+                let reason = if status.outcome.is_empty() { String::new() } else { format!(" ({})", status.outcome) };
+                format!("it is at: {next}{reason}")
             }
             // PD does not know this scheduling operator. Operators exist only in the memory of the PD leader that
             // created them.

@@ -127,8 +127,8 @@ fn make_plan(lost: &[u64], leave: &[u64], out: &Path, surveys: &[PathBuf], outpu
     let surveys =
         surveys.iter().map(|path| read::<RecoverySurvey>(path, SURVEY_HEAD)).collect::<Result<Vec<_>, _>>()?;
     let lost: Vec<_> = lost.iter().map(|id| StoreId(*id)).collect();
-    let wishes = RecoveryOptions { lost: &lost, leave, plan_id: Uuid::new_v4().as_u64_pair().0 };
-    let plan = plan::make(&surveys, &wishes).map_err(|refusal| anyhow::anyhow!(refusal))?;
+    let recovery_options = RecoveryOptions { lost: &lost, leave, plan_id: Uuid::new_v4().as_u64_pair().0 };
+    let plan = plan::make(&surveys, &recovery_options).map_err(|refusal| anyhow::anyhow!(refusal))?;
     write(out, PLAN_HEAD, &plan)?;
     warn_of(&plan);
     Ok(show(&plan, |_| true, output))
@@ -249,9 +249,9 @@ fn write(path: &Path, head: &[u8], message: &impl Message) -> anyhow::Result<()>
 
 fn read<M: Message + Default>(path: &Path, head: &[u8]) -> anyhow::Result<M> {
     let bytes = fs::read(path).with_context(|| format!("{} can't be read", path.display()))?;
-    let what = String::from_utf8_lossy(head).trim().to_string();
-    let Some(body) = bytes.strip_prefix(head) else { bail!("{} is no {what}", path.display()) };
-    M::decode(Bytes::copy_from_slice(body)).with_context(|| format!("{} is a damaged {what}", path.display()))
+    let description = String::from_utf8_lossy(head).trim().to_string();
+    let Some(body) = bytes.strip_prefix(head) else { bail!("{} is no {description}", path.display()) };
+    M::decode(Bytes::copy_from_slice(body)).with_context(|| format!("{} is a damaged {description}", path.display()))
 }
 
 #[cfg(test)]

@@ -152,9 +152,14 @@ pub(super) async fn make(source: &Source, cluster: &Cluster, dump: &Dump) -> any
             problems
                 .push(format!("The cluster's database \"{}\" is not empty. Name another in --to.", target.database));
         }
-        if let Some(own) = Locale::of(&target.client, &target.database).await?.filter(|own| *own != locale) {
-            remarks.push(format!("The target has {}, and the source {}. Text may sort otherwise.", own.0, locale.0));
-            locale = own;
+        if let Some(target_locale) =
+            Locale::of(&target.client, &target.database).await?.filter(|candidate| *candidate != locale)
+        {
+            remarks.push(format!(
+                "The target has {}, and the source {}. Text may sort otherwise.",
+                target_locale.0, locale.0
+            ));
+            locale = target_locale;
         }
         target.unlock().await?;
     }

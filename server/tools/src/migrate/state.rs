@@ -64,7 +64,7 @@ impl State {
 
     fn decode(text: &str) -> Option<State> {
         let [phase, name, source, schema] = <[&str; 4]>::try_from(Vec::from_iter(text.split(' '))).ok()?;
-        let phase = Phase::ALL.into_iter().find(|known| known.name() == phase)?;
+        let phase = Phase::ALL.into_iter().find(|candidate| candidate.name() == phase)?;
         // The name goes into statements without quotes.
         let is_plain = name.strip_prefix(NAME_PREFIX)?.bytes().all(|byte| byte.is_ascii_hexdigit());
         is_plain.then(|| State { phase, name: name.to_owned(), source: source.to_owned(), schema: schema.to_owned() })

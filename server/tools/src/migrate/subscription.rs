@@ -101,12 +101,13 @@ impl<'a> Subscription<'a> {
             self.drop_slot().await?;
             source.batch_execute(&format!("CREATE PUBLICATION {name}")).await?;
         }
-        let wanted =
-            BTreeSet::from_iter(tables.iter().filter(|own| own.obstacle.is_none()).map(|own| own.name.clone()));
+        let table_names = BTreeSet::from_iter(
+            tables.iter().filter(|candidate| candidate.obstacle.is_none()).map(|table| table.name.clone()),
+        );
         let published = self.published_tables().await?;
-        self.alter_publication("DROP", table_list(published.difference(&wanted))).await?;
+        self.alter_publication("DROP", table_list(published.difference(&table_names))).await?;
         // Each table gets a transaction of its own, so that the migration never holds one lock while it awaits another.
-        for table in wanted.difference(&published) {
+        for table in table_names.difference(&published) {
             self.alter_publication("ADD", table_list([table].into_iter())).await?;
         }
         let keywords = connection.to_keywords();
@@ -124,7 +125,7 @@ impl<'a> Subscription<'a> {
             "c.oid IN (SELECT srrelid FROM pg_subscription_rel JOIN pg_subscription s ON s.oid = srsubid
                        WHERE subname = '{name}')"
         );
-        if tables::relations(&self.target.client, &is_subscribed).await? != wanted {
+        if tables::relations(&self.target.client, &is_subscribed).await? != table_names {
             self.alter("REFRESH PUBLICATION").await?;
         }
         Ok(())

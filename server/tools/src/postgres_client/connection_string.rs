@@ -124,8 +124,8 @@ impl ConnectionString {
     }
 
     fn add(&mut self, keyword: &str, value: &str) -> anyhow::Result<()> {
-        let mut known = DRIVER_KEYWORDS.iter().chain(&OWN_KEYWORDS).chain(&UNSUPPORTED_KEYWORDS);
-        ensure!(known.any(|known| *known == keyword), "invalid connection option {}", self.shown(keyword));
+        let mut keywords = DRIVER_KEYWORDS.iter().chain(&OWN_KEYWORDS).chain(&UNSUPPORTED_KEYWORDS);
+        ensure!(keywords.any(|candidate| *candidate == keyword), "invalid connection option {}", self.shown(keyword));
         self.set(keyword, value);
         Ok(())
     }

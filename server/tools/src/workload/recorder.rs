@@ -94,15 +94,15 @@ impl HistoryRecorder {
         {
             open.failed.get_or_insert(error);
         }
-        open.kept.iter_mut().for_each(|kept| kept.push(transaction.clone()));
+        open.kept.iter_mut().for_each(|transactions| transactions.push(transaction.clone()));
     }
 
     /// Counts one occurrence of the error with the description `what`.
-    pub(super) fn error(&self, what: &str) {
+    pub(super) fn error(&self, description: &str) {
         let errors = &mut self.open.lock().tally.errors;
-        match errors.get_mut(what) {
+        match errors.get_mut(description) {
             Some(count) => *count += 1,
-            None => drop(errors.insert(what.to_owned(), 1)),
+            None => drop(errors.insert(description.to_owned(), 1)),
         }
     }
 

@@ -73,8 +73,8 @@ impl Session {
     }
 
     pub(super) async fn ask(&self, sql: &'static str, values: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, Error> {
-        let known = self.statements.lock().get(sql).cloned();
-        let statement = match known {
+        let cached = self.statements.lock().get(sql).cloned();
+        let statement = match cached {
             Some(statement) => statement,
             None => {
                 let statement = self.client.prepare(sql).await?;

@@ -30,7 +30,7 @@ impl CatalogSnapshot {
     /// Returns the materialized view whose query is stored in the hidden view `view`. Only the materialized view's
     /// owner may read the hidden view.
     fn materialized_view_of(&self, view: u32) -> Option<Securable> {
-        let query = self.object(pg::oids::object_of(view)?).filter(|own| own.kind == pg::ObjectKind::Query)?;
+        let query = self.object(pg::oids::object_of(view)?).filter(|object| object.kind == pg::ObjectKind::Query)?;
         Some(Securable::table(self.by_id(query.rule_of?)?))
     }
 
@@ -41,7 +41,7 @@ impl CatalogSnapshot {
             return false;
         }
         let columns = self.columns_of(relation);
-        let covers = |(privilege, wanted): (Privileges, &BTreeSet<i16>)| {
+        let covers = |(privilege, is_required): (Privileges, &BTreeSet<i16>)| {
             let has =
                 |(number, _): &(u32, String)| self.held_on_column(role, relation, *number).privileges & privilege != 0;
             let has_place = |place: &i16| match usize::try_from(*place) {
@@ -50,7 +50,7 @@ impl CatalogSnapshot {
                 Err(_) => has(&(i32::from(*place).cast_unsigned(), String::new())),
             };
             lacking & privilege == 0
-                || ((!wanted.is_empty() || columns.iter().any(has)) && wanted.iter().all(has_place))
+                || ((!is_required.is_empty() || columns.iter().any(has)) && is_required.iter().all(has_place))
         };
         [(acl::SELECT, used.selected), (acl::INSERT, used.inserted), (acl::UPDATE, used.updated)]
             .into_iter()
@@ -118,8 +118,9 @@ impl Authority for CatalogSnapshot {
         }
         // Check EXECUTE only for a function that is a catalog object of its own. This exempts DO blocks, and the
         // constructor functions that are part of a range type.
-        let known = self.securable(function).filter(|known| super::all_privileges(known.class) == acl::EXECUTE);
-        known.map_or(Ok(()), |function| self.check(&function, acl::EXECUTE).map_err(outside))
+        let securable =
+            self.securable(function).filter(|securable| super::all_privileges(securable.class) == acl::EXECUTE);
+        securable.map_or(Ok(()), |function| self.check(&function, acl::EXECUTE).map_err(outside))
     }
 
     fn policies(&self, table: u32, through: Option<u32>) -> pg::Result<Option<Vec<Policy>>> {

@@ -89,25 +89,29 @@ impl CatalogSnapshot {
             return HeldPrivileges { privileges: if is_own { all } else { 0 }, options: 0 };
         }
         let (roles, protection) = (self.roles_of(role, true), self.protection(object));
-        let mut held = match &protection.acl {
+        let mut held_privileges = match &protection.acl {
             Some(acl) => acl.held(&roles, protection.owner),
             None => default_acl(object.class, protection.owner).held(&roles, protection.owner),
         };
         let writes = if object.is_builtin() { 0 } else { acl::INSERT | acl::UPDATE | acl::DELETE };
         for (predefined, privileges) in [(READ_ALL_DATA, acl::SELECT), (WRITE_ALL_DATA, writes)] {
             if roles.contains(&predefined) {
-                held.privileges |= if object.class == Class::Schema { acl::USAGE } else { privileges };
+                held_privileges.privileges |= if object.class == Class::Schema { acl::USAGE } else { privileges };
             }
         }
-        HeldPrivileges { privileges: held.privileges & all, options: held.options & all }
+        HeldPrivileges { privileges: held_privileges.privileges & all, options: held_privileges.options & all }
     }
 
     /// Returns a role's privileges on the column with this `attnum`, from the column's ACL and the relation's ACL.
     pub fn held_on_column(&self, role: u32, relation: &Securable, column: u32) -> HeldPrivileges {
         let (whole, protection) = (self.held(role, relation), self.protection(relation));
-        let own = protection.columns.get(&column).map(|acl| acl.held(&self.roles_of(role, true), protection.owner));
-        let own = own.unwrap_or_default();
-        HeldPrivileges { privileges: whole.privileges | own.privileges, options: whole.options | own.options }
+        let column_privileges =
+            protection.columns.get(&column).map(|acl| acl.held(&self.roles_of(role, true), protection.owner));
+        let column_privileges = column_privileges.unwrap_or_default();
+        HeldPrivileges {
+            privileges: whole.privileges | column_privileges.privileges,
+            options: whole.options | column_privileges.options,
+        }
     }
 
     /// Fails with 42501 unless the current user has at least one of the privileges in `any`.

@@ -117,9 +117,9 @@ impl Securable {
 
     /// Looks up a language by name. Fails with 42704 if it does not exist.
     pub fn language(name: &str) -> SqlResult<Self> {
-        let known = LANGUAGES.iter().find(|(_, known)| *known == name);
+        let language = LANGUAGES.iter().find(|(_, candidate)| *candidate == name);
         let missing = || SqlError::new(SqlState::UNDEFINED_OBJECT, format!("language \"{name}\" does not exist"));
-        known.map(|(oid, name)| Securable::new(Class::Language, *oid, None, name)).ok_or_else(missing)
+        language.map(|(oid, name)| Securable::new(Class::Language, *oid, None, name)).ok_or_else(missing)
     }
 
     /// Describes a stored object, such as a view or function, for privilege checks. Returns `None` if it has no owner
@@ -173,26 +173,29 @@ impl Securable {
     /// Returns the owner and ACL that apply while the object has no stored `Protection` record.
     pub fn initial_protection(&self) -> Protection {
         let owner = if self.oid == oids::PUBLIC_NAMESPACE { DATABASE_OWNER } else { POSTGRES_OID };
-        let own = (owner, all_privileges(self.class));
+        let owner_privileges = (owner, all_privileges(self.class));
         let granted = match self.class {
             _ if !self.is_builtin() => None,
             Class::Schema if self.oid == oids::TOAST_NAMESPACE => None,
-            Class::Schema => Some([own, (PUBLIC, acl::USAGE)]),
-            Class::View if MEMORY_VIEWS.contains(&self.name.as_str()) => Some([own, (READ_ALL_STATS, acl::SELECT)]),
+            Class::Schema => Some([owner_privileges, (PUBLIC, acl::USAGE)]),
+            Class::View if MEMORY_VIEWS.contains(&self.name.as_str()) => {
+                Some([owner_privileges, (READ_ALL_STATS, acl::SELECT)])
+            }
             Class::Table | Class::View if !PRIVATE_RELATIONS.contains(&self.name.as_str()) => {
-                Some([own, (PUBLIC, acl::SELECT)])
+                Some([owner_privileges, (PUBLIC, acl::SELECT)])
             }
             Class::Function if pg::securables::builtin_function(self.oid).is_some_and(|(_, public)| !public) => {
-                Some([own, (PUBLIC, 0)])
+                Some([owner_privileges, (PUBLIC, 0)])
             }
-            Class::Database if self.oid != oids::DATABASE => Some([(PUBLIC, acl::CONNECT), own]),
+            Class::Database if self.oid != oids::DATABASE => Some([(PUBLIC, acl::CONNECT), owner_privileges]),
             _ => None,
         };
         let mut protection =
             Protection { owner, acl: granted.map(|granted| Acl::of(owner, &granted)), ..Protection::default() };
         if self.oid == pg::dependencies::PG_SUBSCRIPTION && self.class == Class::Table {
             // PUBLIC may read all columns but the connection string, which may hold a password.
-            let columns = pg::relations::named(PG_CATALOG, &self.name).into_iter().flat_map(|own| &own.columns);
+            let columns =
+                pg::relations::named(PG_CATALOG, &self.name).into_iter().flat_map(|relation| &relation.columns);
             let public = (1..).zip(columns).filter(|(_, (name, _))| *name != "subconninfo");
             protection.columns = public.map(|(number, _)| (number, Acl::of(owner, &[(PUBLIC, acl::SELECT)]))).collect();
         }
@@ -216,7 +219,9 @@ impl CatalogSnapshot {
     /// databases, and the objects inside the session's database.
     pub fn protected(&self) -> Vec<(Securable, Arc<Protection>)> {
         let object = |(scope, oid): ProtectionKey| match scope {
-            SHARED => self.databases().map(|database| Securable::database(&database)).find(|known| known.oid == oid),
+            SHARED => {
+                self.databases().map(|database| Securable::database(&database)).find(|candidate| candidate.oid == oid)
+            }
             _ => self.securable(oid).filter(|_| scope == self.searched().database),
         };
         self.protections().iter().filter_map(|(key, record)| Some((object(*key)?, Arc::clone(record)))).collect()
@@ -225,7 +230,7 @@ impl CatalogSnapshot {
     /// The session's database.
     pub fn own_database(&self) -> Securable {
         let id = self.searched().database;
-        let name = self.databases().find(|known| known.id == id).map(|known| known.name);
+        let name = self.databases().find(|database| database.id == id).map(|database| database.name);
         Securable::new(Class::Database, oids::database(id), None, &name.unwrap_or_default())
     }
 
@@ -239,19 +244,23 @@ impl CatalogSnapshot {
             let index = |table: &Arc<TableDescriptor>| {
                 let plain = table.indexes.iter().map(|index| (index.id, &index.name));
                 let mut all = plain.chain(table.expression_indexes.iter().map(|index| (index.id, &index.name)));
-                all.find(|(known, _)| *known == id).map(|(_, name)| Securable::index(table, name))
+                all.find(|(candidate, _)| *candidate == id).map(|(_, name)| Securable::index(table, name))
             };
             let table = self.by_id(id).map(|table| Securable::table(table));
             return table
-                .or_else(|| self.sequence(id).map(|known| Securable::sequence(known)))
+                .or_else(|| self.sequence(id).map(|sequence| Securable::sequence(sequence)))
                 .or_else(|| self.table_with(oid).and_then(index));
         }
         let builtin = |class, name| Securable::new(class, oid, Some(PG_CATALOG), name);
-        let language =
-            LANGUAGES.iter().find(|(known, _)| *known == oid).and_then(|(_, name)| Securable::language(name).ok());
+        let language = LANGUAGES
+            .iter()
+            .find(|(candidate, _)| *candidate == oid)
+            .and_then(|(_, name)| Securable::language(name).ok());
         language
             .or_else(|| oids::namespace_name(oid).map(|name| Securable::new(Class::Schema, oid, None, name)))
-            .or_else(|| pg::relations::all().iter().find(|known| known.oid == oid).map(Securable::system_relation))
+            .or_else(|| {
+                pg::relations::all().iter().find(|relation| relation.oid == oid).map(Securable::system_relation)
+            })
             .or_else(|| pg::securables::builtin_function(oid).map(|(name, _)| builtin(Class::Function, name)))
             .or_else(|| pg::types::row(oid).map(|row| builtin(Class::Type, row.name)))
     }
@@ -271,7 +280,9 @@ impl CatalogSnapshot {
             let system = pg::relations::named(schema, name).map(Securable::system_relation);
             system
                 .or_else(|| self.resolve(Some(schema), name).ok().map(|table| Securable::table(table)))
-                .or_else(|| self.resolve_sequence(Some(schema), name).ok().map(|known| Securable::sequence(known)))
+                .or_else(|| {
+                    self.resolve_sequence(Some(schema), name).ok().map(|sequence| Securable::sequence(sequence))
+                })
                 .or_else(|| Securable::object(self.view(Some(schema), name)?))
                 .or_else(|| self.table_of_index(Some(schema), name).map(|table| Securable::index(table, name)))
         };
@@ -305,7 +316,7 @@ impl CatalogSnapshot {
         if let Some(id) = object_of(relation.oid) {
             return analyzer_catalog::about(id, self).iter().flat_map(|names| names.column_names(id)).collect();
         }
-        let names: Vec<String> = match pg::relations::all().iter().find(|known| known.oid == relation.oid) {
+        let names: Vec<String> = match pg::relations::all().iter().find(|candidate| candidate.oid == relation.oid) {
             Some(system) => system.columns.iter().map(|(name, _)| (*name).to_owned()).collect(),
             None => ["last_value", "log_cnt", "is_called"].map(str::to_owned).to_vec(),
         };

@@ -59,8 +59,8 @@ pub struct CachedAnalyzerCatalog {
 impl CachedAnalyzerCatalog {
     /// Returns the cached rows of a system table, calling `read` on a miss.
     pub fn rows(&self, table: &str, read: impl FnOnce() -> SqlResult<pg::Rows>) -> SqlResult<Arc<pg::Rows>> {
-        if let Some(known) = self.rows.lock().get(table) {
-            return Ok(Arc::clone(known));
+        if let Some(row) = self.rows.lock().get(table) {
+            return Ok(Arc::clone(row));
         }
         let rows = Arc::new(read()?);
         self.rows.lock().insert(table.to_owned(), Arc::clone(&rows));
@@ -78,13 +78,13 @@ pub(crate) fn of(
     make: impl FnOnce() -> SqlResult<AnalyzerCatalog>,
 ) -> SqlResult<Arc<CachedAnalyzerCatalog>> {
     let cache = if sources.relations.is_some() { &WIDE } else { &KEPT };
-    if let Some(known) = cache.lock().get(&sources) {
-        return Ok(Arc::clone(known));
+    if let Some(cached) = cache.lock().get(&sources) {
+        return Ok(Arc::clone(cached));
     }
-    let kept = Arc::new(CachedAnalyzerCatalog { names: Arc::new(make()?), rows: Mutex::default() });
+    let cached = Arc::new(CachedAnalyzerCatalog { names: Arc::new(make()?), rows: Mutex::default() });
     // Keep the evicted entry in a variable, so that it is freed after the cache's mutex is released.
-    let _displaced = cache.lock().push(sources, Arc::clone(&kept));
-    Ok(kept)
+    let _displaced = cache.lock().push(sources, Arc::clone(&cached));
+    Ok(cached)
 }
 
 /// Evicts the analyser catalogs that nobody has asked for since the previous call. One that a plan holds stays, because

@@ -44,8 +44,9 @@ impl CatalogSnapshot {
             let [before, now] = [earlier, self].map(|catalog| {
                 let id = descriptor_id(*oid)?;
                 let shape = catalog.by_id(id).map(|table| {
-                    let columns =
-                        Vec::from_iter(table.columns.iter().map(|own| (&own.name, own.column_type, own.nullable)));
+                    let columns = Vec::from_iter(
+                        table.columns.iter().map(|column| (&column.name, column.column_type, column.nullable)),
+                    );
                     (columns, &table.indexes, table.expression_indexes.len(), table.checks.len())
                 });
                 Some((catalog.name_of_id(id), shape))

@@ -85,20 +85,20 @@ struct RequestedObjects<'a> {
 /// Builds the catalog in which the SQL analyser resolves the names of `sql`. It holds only the objects that the
 /// statement may reference.
 pub fn of(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
-    let mut wanted = RequestedObjects::new(sql, snapshot);
-    wanted.unnamed();
-    wanted.follow();
-    wanted.names()
+    let mut requested_objects = RequestedObjects::new(sql, snapshot);
+    requested_objects.unnamed();
+    requested_objects.follow();
+    requested_objects.names()
 }
 
 /// Returns the locks to take before dynamic SQL is analysed: one on each view and table that `sql` may reference.
 pub fn table_locks(sql: &str, snapshot: &CatalogSnapshot) -> Vec<(u32, Mode)> {
-    let mut wanted = RequestedObjects { dynamic: false, ..RequestedObjects::new("", snapshot) };
-    wanted.text(sql);
-    let mode = if wanted.writes { Mode::RowExclusive } else { Mode::AccessShare };
-    let views = wanted.objects.values().filter(|object| object.kind == ObjectKind::View);
+    let mut requested = RequestedObjects { dynamic: false, ..RequestedObjects::new("", snapshot) };
+    requested.text(sql);
+    let mode = if requested.writes { Mode::RowExclusive } else { Mode::AccessShare };
+    let views = requested.objects.values().filter(|object| object.kind == ObjectKind::View);
     let tables =
-        wanted.named.iter().filter(|id| !snapshot.upwards(**id).any(|table| snapshot.omits_partition(table.id)));
+        requested.named.iter().filter(|id| !snapshot.upwards(**id).any(|table| snapshot.omits_partition(table.id)));
     views.map(|view| (view.id, Mode::AccessShare)).chain(tables.map(|id| (*id, mode))).collect()
 }
 
@@ -111,14 +111,14 @@ pub fn for_routines(
     snapshot: &CatalogSnapshot,
     described: &CatalogSnapshot,
 ) -> SqlResult<Arc<AnalyzerCatalog>> {
-    let mut wanted = RequestedObjects { texts: texts.to_vec(), described, ..RequestedObjects::new("", snapshot) };
-    callers.object_ids().into_iter().for_each(|id| wanted.by_id(id));
-    wanted.unnamed();
+    let mut requested = RequestedObjects { texts: texts.to_vec(), described, ..RequestedObjects::new("", snapshot) };
+    callers.object_ids().into_iter().for_each(|id| requested.by_id(id));
+    requested.unnamed();
     // Also add the tables of the catalog `callers`. A function argument, or a trigger's OLD and NEW, may have the row
     // type of such a table.
-    callers.tables().filter_map(|oid| snapshot.by_id(pg::oids::id_of(oid)?)).for_each(|table| wanted.one(table));
-    wanted.follow();
-    wanted.names()
+    callers.tables().filter_map(|oid| snapshot.by_id(pg::oids::id_of(oid)?)).for_each(|table| requested.one(table));
+    requested.follow();
+    requested.names()
 }
 
 /// Returns the names of the objects, other than tables, that the dynamic SQL text `dynamic` needs. The order is
@@ -127,21 +127,25 @@ pub fn for_routines(
 /// The analyser's catalog holds only objects whose names occur in a statement's text. So the caller appends these names
 /// to a statement to get the objects loaded.
 pub fn needed_by(dynamic: &str, snapshot: &CatalogSnapshot) -> Vec<String> {
-    let mut wanted = RequestedObjects::new(dynamic, snapshot);
-    wanted.follow();
+    let mut requested_objects = RequestedObjects::new(dynamic, snapshot);
+    requested_objects.follow();
     let in_quotes = |name: &str| format!("\"{}\"", name.replace('"', "\"\""));
-    let objects = wanted.objects.values().map(|object| match object.kind {
+    let objects = requested_objects.objects.values().map(|object| match object.kind {
         ObjectKind::Trigger | ObjectKind::Rule => "\"insert\"".to_owned(),
         _ => in_quotes(&object.name),
     });
-    let sequences = wanted.sequences.iter().filter_map(|id| snapshot.sequence(*id)).filter(|own| own.owner.is_none());
-    let system = wanted
+    let sequences = requested_objects
+        .sequences
+        .iter()
+        .filter_map(|id| snapshot.sequence(*id))
+        .filter(|sequence| sequence.owner.is_none());
+    let system = requested_objects
         .system
         .iter()
         .filter(|(schema, name)| pg::relations::named(schema, name).is_some() || *schema == cluster::FLAREDB);
     let system = system.map(|(schema, name)| format!("{schema}.{}", in_quotes(name)));
-    let speaks = wanted.speaks.then(|| "::regclass".to_owned());
-    objects.chain(sequences.map(|own| in_quotes(&own.name))).chain(system).chain(speaks).collect()
+    let regclass_cast = requested_objects.speaks.then(|| "::regclass".to_owned());
+    objects.chain(sequences.map(|sequence| in_quotes(&sequence.name))).chain(system).chain(regclass_cast).collect()
 }
 
 /// Returns an analyser catalog with the object `id` and everything that it references.
@@ -151,10 +155,11 @@ pub fn about(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatal
 
 /// Like [`about`] for a view, but also with the rules and triggers of the view and of the relations that it reads.
 pub fn with_rules(view: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
-    let mut wanted = RequestedObjects { writes: true, constraints: false, ..RequestedObjects::defining("", snapshot) };
-    wanted.by_id(view);
-    wanted.follow();
-    wanted.names()
+    let mut requested =
+        RequestedObjects { writes: true, constraints: false, ..RequestedObjects::defining("", snapshot) };
+    requested.by_id(view);
+    requested.follow();
+    requested.names()
 }
 
 impl CatalogSnapshot {
@@ -212,45 +217,48 @@ pub fn groups(ids: impl Iterator<Item = u32>, snapshot: &CatalogSnapshot) -> Sql
 
 /// Returns one analyser catalog for all the objects or tables with these ids.
 pub fn group(ids: Vec<u32>, snapshot: &CatalogSnapshot) -> SqlResult<Group> {
-    let mut wanted = RequestedObjects { runs: false, ..RequestedObjects::new("", snapshot) };
+    let mut requested = RequestedObjects { runs: false, ..RequestedObjects::new("", snapshot) };
     for id in &ids {
-        wanted.by_id(*id);
-        snapshot.by_id(*id).into_iter().for_each(|table| wanted.one(table));
+        requested.by_id(*id);
+        snapshot.by_id(*id).into_iter().for_each(|table| requested.one(table));
         // Add the input and output functions of an extension's type, because its `pg_type` row refers to them.
         if let Some(base) =
             snapshot.object(*id).filter(|base| base.kind == ObjectKind::Type && base.extension.is_some())
         {
             let is_own = |user: &&Object| user.extension == base.extension && user.name.starts_with(&base.name);
             let functions = snapshot.users_of(*id).filter(|user| user.kind == ObjectKind::Function);
-            functions.filter(is_own).for_each(|function| wanted.object(function));
+            functions.filter(is_own).for_each(|function| requested.object(function));
         }
     }
-    wanted.follow();
-    let schemas =
-        wanted.tables.values().map(|table| &table.schema).chain(wanted.objects.values().map(|object| &object.schema));
+    requested.follow();
+    let schemas = requested
+        .tables
+        .values()
+        .map(|table| &table.schema)
+        .chain(requested.objects.values().map(|object| &object.schema));
     let schemas = Vec::from_iter(schemas.filter_map(|name| snapshot.schema(name)).map(|schema| (schema.id, schema)));
-    wanted.objects.extend(schemas);
-    Ok(Group { ids, kept: wanted.kept()? })
+    requested.objects.extend(schemas);
+    Ok(Group { ids, kept: requested.kept()? })
 }
 
 /// Returns an analyser catalog that contains `table`, its descendants and its partitioned ancestors. It also contains
 /// the objects, such as views, that depend on those tables.
 pub fn around(table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
-    let mut wanted = RequestedObjects::defining("", snapshot);
-    snapshot.by_id(table.id).into_iter().for_each(|table| wanted.table(table));
-    wanted.users();
-    wanted.names()
+    let mut requested_objects = RequestedObjects::defining("", snapshot);
+    snapshot.by_id(table.id).into_iter().for_each(|table| requested_objects.table(table));
+    requested_objects.users();
+    requested_objects.names()
 }
 
 /// Returns an analyser catalog that contains the table or sequence `id`. It also contains the objects that depend on
 /// `id`, and the tables whose expressions reference `id`.
 pub fn with_dependents(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
-    let mut wanted = RequestedObjects::defining("", snapshot);
-    wanted.named_by_alias(id);
-    snapshot.users_of(id).for_each(|user| wanted.object(user));
-    tables_using(snapshot, id).for_each(|table| wanted.table(table));
-    wanted.follow();
-    wanted.names()
+    let mut requested_objects = RequestedObjects::defining("", snapshot);
+    requested_objects.named_by_alias(id);
+    snapshot.users_of(id).for_each(|user| requested_objects.object(user));
+    tables_using(snapshot, id).for_each(|table| requested_objects.table(table));
+    requested_objects.follow();
+    requested_objects.names()
 }
 
 /// Returns the catalog in which to analyse `text`, a new expression (such as a check) of the table or domain `owner`.
@@ -264,18 +272,18 @@ pub fn for_text(
     owner: u32,
     snapshot: &CatalogSnapshot,
 ) -> SqlResult<Arc<AnalyzerCatalog>> {
-    let mut wanted = RequestedObjects { runs: false, ..RequestedObjects::new(text, snapshot) };
-    snapshot.by_id(owner).into_iter().for_each(|table| wanted.one(table));
+    let mut requested = RequestedObjects { runs: false, ..RequestedObjects::new(text, snapshot) };
+    snapshot.by_id(owner).into_iter().for_each(|table| requested.one(table));
     if let pg::binding::TextKind::Assignment(oid, _) = kind
         && let Some(id) = pg::oids::definer_of_type(oid)
     {
-        snapshot.by_id(id).into_iter().for_each(|table| wanted.one(table));
-        wanted.by_id(id);
+        snapshot.by_id(id).into_iter().for_each(|table| requested.one(table));
+        requested.by_id(id);
     }
-    wanted.by_id(owner);
-    wanted.unnamed();
-    wanted.follow();
-    wanted.names()
+    requested.by_id(owner);
+    requested.unnamed();
+    requested.follow();
+    requested.names()
 }
 
 /// Returns `ids` and the ids of all objects that depend on them, directly or indirectly.
@@ -288,37 +296,37 @@ pub fn with_users(ids: impl IntoIterator<Item = u32>, snapshot: &CatalogSnapshot
 pub fn for_definition(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
     // In a COMMENT statement, the quoted comment text references no objects, so do not search it for names.
     let text = sql.split_once('\'').filter(|(head, _)| is_comment(sql) && head.matches('"').count() % 2 == 0);
-    let mut wanted = RequestedObjects::defining(text.map_or(sql, |(head, _)| head), snapshot);
-    wanted.unnamed();
-    wanted.follow();
-    wanted.names()
+    let mut requested_objects = RequestedObjects::defining(text.map_or(sql, |(head, _)| head), snapshot);
+    requested_objects.unnamed();
+    requested_objects.follow();
+    requested_objects.names()
 }
 
 /// Returns the analyser's catalog for a [`pg::OperatorClassStatement`], which has all operator classes and families.
 pub fn for_operator_classes(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
-    let mut wanted = RequestedObjects::defining(sql, snapshot);
+    let mut requested_objects = RequestedObjects::defining(sql, snapshot);
     let all =
         [ObjectKind::OperatorFamily, ObjectKind::OperatorClass].into_iter().flat_map(|kind| snapshot.of_kind(kind));
-    all.for_each(|object| wanted.object(object));
-    wanted.follow();
-    wanted.names()
+    all.for_each(|object| requested_objects.object(object));
+    requested_objects.follow();
+    requested_objects.names()
 }
 
 /// Returns the analyser catalog for a DDL statement that changes existing objects. It contains the objects that the
 /// statement names, and all objects that depend on them.
 pub fn for_change(statement: &pg::ParsedStatement, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
-    let (text, mut wanted) = (statement.text(), RequestedObjects::defining(statement.text(), snapshot));
+    let (text, mut requested_objects) = (statement.text(), RequestedObjects::defining(statement.text(), snapshot));
     let words = words(text);
     let named = snapshot.candidates_in(&words).into_iter().filter_map(|id| snapshot.object(id));
     let named = named.filter(|object| object.kind != ObjectKind::Schema && names_object(text, &words, object));
     let named = named.filter(|object| snapshot.searched().begins_with_temporary || !needs_schema(&words, object));
     let changed = with_users(named.map(|object| object.id), snapshot);
-    changed.iter().for_each(|id| wanted.by_id(*id));
-    wanted.unnamed();
-    wanted.sequences.extend(changed.iter().filter(|id| snapshot.sequence(**id).is_some()));
-    changed.iter().flat_map(|id| tables_using(snapshot, *id)).for_each(|table| wanted.table(table));
-    wanted.follow();
-    wanted.names()
+    changed.iter().for_each(|id| requested_objects.by_id(*id));
+    requested_objects.unnamed();
+    requested_objects.sequences.extend(changed.iter().filter(|id| snapshot.sequence(**id).is_some()));
+    changed.iter().flat_map(|id| tables_using(snapshot, *id)).for_each(|table| requested_objects.table(table));
+    requested_objects.follow();
+    requested_objects.names()
 }
 
 /// Returns true if the SQL `text` contains `name`, either as one of the text's `words` or in double quotes.
@@ -361,10 +369,10 @@ fn closure<I: Iterator<Item = u32>>(first: impl IntoIterator<Item = u32>, step: 
 /// Returns an analyser catalog that contains `table` and the objects that its defaults, checks and other expressions
 /// reference.
 pub fn of_table(table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
-    let mut wanted = RequestedObjects { runs: false, ..RequestedObjects::new("", snapshot) };
-    snapshot.by_id(table.id).into_iter().for_each(|table| wanted.table(table));
-    wanted.follow();
-    wanted.names()
+    let mut requested = RequestedObjects { runs: false, ..RequestedObjects::new("", snapshot) };
+    snapshot.by_id(table.id).into_iter().for_each(|table| requested.table(table));
+    requested.follow();
+    requested.names()
 }
 
 impl<'a> RequestedObjects<'a> {
@@ -404,7 +412,7 @@ impl<'a> RequestedObjects<'a> {
     fn unnamed(&mut self) {
         let (snapshot, function) = (self.snapshot, pg::SATISFIES_HASH_PARTITION.as_bytes());
         let has_call =
-            |text: &String| text.as_bytes().windows(function.len()).any(|own| own.eq_ignore_ascii_case(function));
+            |text: &String| text.as_bytes().windows(function.len()).any(|window| window.eq_ignore_ascii_case(function));
         if self.runs && self.texts.iter().any(has_call) {
             snapshot.tables().filter(|table| table.family.partitioned_by.is_some()).for_each(|table| self.one(table));
         }
@@ -520,8 +528,8 @@ impl<'a> RequestedObjects<'a> {
         if words.contains("pg_show_all_settings") {
             self.texts.push("pg_settings".to_owned());
         }
-        let standard =
-            words.contains(INFORMATION_SCHEMA) || snapshot.searched().schemas().any(|own| own == INFORMATION_SCHEMA);
+        let standard = words.contains(INFORMATION_SCHEMA)
+            || snapshot.searched().schemas().any(|candidate| candidate == INFORMATION_SCHEMA);
         for word in &words {
             let system = [(PG_CATALOG, word.starts_with("pg_")), (INFORMATION_SCHEMA, standard)];
             let named = system.iter().filter(|(_, may_be)| *may_be && !pg::relations::is_known(word));
@@ -550,13 +558,17 @@ impl<'a> RequestedObjects<'a> {
         for id in snapshot.candidates_in(&words) {
             snapshot.by_id(id).into_iter().filter(|table| is_named(&table.name)).for_each(|table| self.table(table));
             snapshot.object(id).into_iter().filter(named).for_each(|object| self.object(object));
-            self.sequences.extend(snapshot.sequence(id).filter(|known| is_named(&known.name)).map(|known| known.id));
+            self.sequences
+                .extend(snapshot.sequence(id).filter(|candidate| is_named(&candidate.name)).map(|member| member.id));
         }
         let spoken = words.iter().filter_map(|word| spoken_kind(word)).flat_map(|kind| snapshot.of_kind(kind));
         spoken.for_each(|object| self.object(object));
         // The comparisons of an extension's type are no objects of their own.
         if words.iter().any(|word| spoken_kind(word) == Some(ObjectKind::Operator)) {
-            snapshot.of_kind(ObjectKind::Type).filter(|own| own.extension.is_some()).for_each(|own| self.object(own));
+            snapshot
+                .of_kind(ObjectKind::Type)
+                .filter(|candidate| candidate.extension.is_some())
+                .for_each(|member| self.object(member));
         }
     }
 
@@ -587,7 +599,7 @@ impl<'a> RequestedObjects<'a> {
     }
 
     fn names(&self) -> SqlResult<Arc<AnalyzerCatalog>> {
-        self.kept().map(|kept| Arc::clone(&kept.names))
+        self.kept().map(|cached| Arc::clone(&cached.names))
     }
 
     fn kept(&self) -> SqlResult<Arc<CachedAnalyzerCatalog>> {
@@ -612,15 +624,15 @@ impl<'a> RequestedObjects<'a> {
             names_collations: self.names_collations && self.runs,
             relations: None,
         };
-        let own = analyzer_cache::of(sources(), || self.make())?;
+        let cached = analyzer_cache::of(sources(), || self.make())?;
         if !self.speaks {
-            return Ok(own);
+            return Ok(cached);
         }
         let described = self.described;
         let views = described.of_kind(ObjectKind::View).cloned().collect();
         let relations = Some((described.tables().cloned().collect(), described.sequences().cloned().collect(), views));
         analyzer_cache::of(Sources { relations, ..sources() }, || {
-            with_relations(AnalyzerCatalog::clone(&own.names), described)
+            with_relations(AnalyzerCatalog::clone(&cached.names), described)
         })
     }
 
@@ -711,8 +723,8 @@ impl AnalyzerCatalogBuilder<'_> {
             named.contains(&object.id) || (is_type && texts.iter().any(|text| text.contains(&quoted(&object.name))))
         });
         called.into_iter().try_for_each(|function| self.object(function))?;
-        let wanted = self.wanted;
-        named.iter().filter_map(|id| wanted.tables.get(id)).try_for_each(|other| self.table(other))?;
+        let requested = self.wanted;
+        named.iter().filter_map(|id| requested.tables.get(id)).try_for_each(|other| self.table(other))?;
         let parents = table.family.parents.iter().filter_map(|id| self.wanted.tables.get(id));
         let parents: Vec<&Table> = parents.copied().filter(|_| !self.wanted.is_detached(table)).collect();
         parents.iter().try_for_each(|parent| self.table(parent))?;
@@ -829,7 +841,8 @@ fn link(names: &mut AnalyzerCatalog, table: &TableDescriptor, parents: &[&Table]
 
 /// Returns the table's unique indexes. `visible` has the positions of the columns that the analyser knows.
 fn unique_keys(table: &TableDescriptor, visible: &[usize]) -> Vec<UniqueKey> {
-    let of = |at: &[usize]| at.iter().map(|at| visible.iter().position(|known| known == at)).collect::<Option<_>>();
+    let of =
+        |at: &[usize]| at.iter().map(|at| visible.iter().position(|candidate| candidate == at)).collect::<Option<_>>();
     let key = table.primary_key.as_ref().filter(|_| table.is_valid_index(PRIMARY_INDEX)).and_then(|name| {
         let columns = of(&table.key)?;
         Some(UniqueKey {
@@ -911,8 +924,8 @@ fn add_owned_sequences(
     for (number, (_, column)) in (1..).zip(table.visible()) {
         let drawn = column.sequence.and_then(|id| snapshot.sequence(id));
         let is_own = |owner: Owner| (owner.table, owner.column) == (table.id, column.id);
-        if let Some(own) = drawn.filter(|sequence| sequence.owner.is_some_and(is_own)) {
-            names.own_sequence((&own.schema, &own.name), table.id, number)?;
+        if let Some(own_sequence) = drawn.filter(|sequence| sequence.owner.is_some_and(is_own)) {
+            names.own_sequence((&own_sequence.schema, &own_sequence.name), table.id, number)?;
         }
     }
     Ok(())

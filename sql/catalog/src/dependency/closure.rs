@@ -83,10 +83,10 @@ impl<'a> DropClosure<'a> {
     }
 
     fn visit(&mut self, address: Address, how: DependencyFlags, cause: Option<Address>) -> SqlResult<()> {
-        if let Some(known) = self.reached.get_mut(&address) {
-            known.is_silent |= how.is_silent;
-            known.with_partition |= how.with_partition;
-            known.is_normal |= how.is_normal;
+        if let Some(reached) = self.reached.get_mut(&address) {
+            reached.is_silent |= how.is_silent;
+            reached.with_partition |= how.with_partition;
+            reached.is_normal |= how.is_normal;
         }
         if self.has(address) {
             return Ok(());
@@ -108,7 +108,9 @@ impl<'a> DropClosure<'a> {
         };
         let mut dependents = self.graph.dependents(address);
         // Visit the newest dependent first. A table's constraints count as newer than its defaults.
-        let order = |own: Address| (Reverse((self.age(own), own.class == PG_CONSTRAINT, own.oid)), own.column);
+        let order = |dependent: Address| {
+            (Reverse((self.age(dependent), dependent.class == PG_CONSTRAINT, dependent.oid)), dependent.column)
+        };
         dependents.sort_by_cached_key(|row| order(row.dependent));
         for row in dependents {
             let with_partition = matches!(row.kind, DependencyKind::PartitionPri | DependencyKind::PartitionSec);

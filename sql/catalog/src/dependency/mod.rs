@@ -71,15 +71,15 @@ fn is_droppable(catalog: &CatalogSnapshot, address: Address) -> bool {
 }
 
 fn add_sequence(rows: &mut Rows, catalog: &CatalogSnapshot, sequence: &Sequence) {
-    let own = Address::relation(oids::of(sequence.id));
-    rows.add(own, DependencyKind::Normal, [schema_address(catalog, &sequence.schema)]);
+    let address = Address::relation(oids::of(sequence.id));
+    rows.add(address, DependencyKind::Normal, [schema_address(catalog, &sequence.schema)]);
     let Some((owner, table)) = sequence.owner.and_then(|owner| Some((owner, catalog.by_id(owner.table)?))) else {
         return;
     };
     let is_identity =
         table.columns.iter().any(|column| column.sequence == Some(sequence.id) && column.identity.is_some());
     let kind = if is_identity { DependencyKind::Internal } else { DependencyKind::Auto };
-    rows.add(own, kind, [Address { column: owner.column, ..table.address() }]);
+    rows.add(address, kind, [Address { column: owner.column, ..table.address() }]);
 }
 
 /// A partial dependency graph, which loads the dependencies of a descriptor on demand.
@@ -143,7 +143,13 @@ impl<'a> Graph<'a> {
         if let Some(table) = catalog.by_id(id) {
             let owned = catalog.sequences().filter(|sequence| sequence.owner.is_some_and(|owner| owner.table == id));
             ids.extend(
-                table.family.referrers.iter().chain(&table.family.children).copied().chain(owned.map(|own| own.id)),
+                table
+                    .family
+                    .referrers
+                    .iter()
+                    .chain(&table.family.children)
+                    .copied()
+                    .chain(owned.map(|sequence| sequence.id)),
             );
         }
         ids.extend(tables_using(catalog, id).map(|table| table.id));

@@ -9,8 +9,8 @@ use crate::{
 pub fn index_links(catalog: &CatalogSnapshot, table: &TableDescriptor) -> Vec<IndexLink> {
     let Some(parent) = catalog.partitioned(table.id) else { return Vec::new() };
     let mut links = table.stored_index_links().unwrap_or_else(|| by_definition(table, parent));
-    let (own, above) = (table.index_ids(), parent.index_ids());
-    links.retain(|link| own.contains(&link.own) && above.contains(&link.above));
+    let (index_ids, above) = (table.index_ids(), parent.index_ids());
+    links.retain(|link| index_ids.contains(&link.own) && above.contains(&link.above));
     links
 }
 
@@ -31,12 +31,13 @@ fn by_definition(table: &TableDescriptor, parent: &TableDescriptor) -> Vec<Index
     let mut links = vec![IndexLink { own: PRIMARY_INDEX, above: PRIMARY_INDEX }];
     let is_free = |links: &[IndexLink], id: u32| links.iter().all(|link| link.own != id);
     for above in &parent.indexes {
-        let own = table.indexes.iter().find(|own| own.is_like((table, parent), above) && is_free(&links, own.id));
-        links.extend(own.map(|own| IndexLink { own: own.id, above: above.id }));
+        let index =
+            table.indexes.iter().find(|index| index.is_like((table, parent), above) && is_free(&links, index.id));
+        links.extend(index.map(|partition_index| IndexLink { own: partition_index.id, above: above.id }));
     }
     for above in &parent.expression_indexes {
-        let own = table.expression_indexes.iter().find(|own| own.is_like(above) && is_free(&links, own.id));
-        links.extend(own.map(|own| IndexLink { own: own.id, above: above.id }));
+        let index = table.expression_indexes.iter().find(|index| index.is_like(above) && is_free(&links, index.id));
+        links.extend(index.map(|partition_index| IndexLink { own: partition_index.id, above: above.id }));
     }
     links
 }

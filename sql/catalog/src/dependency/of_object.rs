@@ -13,7 +13,7 @@ use super::{Rows, is_droppable, schema_address};
 use crate::{Address, CatalogSnapshot, Object, analyzer_catalog, oids};
 
 pub(super) fn add<'a>(rows: &mut Rows, catalog: &CatalogSnapshot, objects: impl Iterator<Item = &'a Object>) {
-    let mut made = Vec::new();
+    let mut addresses = Vec::new();
     for object in objects {
         match object.kind {
             ObjectKind::Schema | ObjectKind::Database | ObjectKind::Note => {}
@@ -27,16 +27,16 @@ pub(super) fn add<'a>(rows: &mut Rows, catalog: &CatalogSnapshot, objects: impl 
                     [schema_address(catalog, &object.schema)],
                 );
             }
-            _ if let Some(own) = object.own_address() => add_referenced(rows, catalog, object, own),
-            _ => made.push(object),
+            _ if let Some(address) = object.own_address() => add_referenced(rows, catalog, object, address),
+            _ => addresses.push(object),
         }
     }
-    match analyzer_catalog::groups(made.iter().map(|object| object.id), catalog) {
+    match analyzer_catalog::groups(addresses.iter().map(|object| object.id), catalog) {
         Ok(groups) => {
             let members = groups.iter().flat_map(|group| group.ids.iter().map(|id| (*id, &group.kept.names)));
-            members.zip(made).for_each(|((_, names), object)| add_made(rows, catalog, object, names));
+            members.zip(addresses).for_each(|((_, names), object)| add_made(rows, catalog, object, names));
         }
-        Err(_) => made.into_iter().for_each(|object| match analyzer_catalog::about(object.id, catalog) {
+        Err(_) => addresses.into_iter().for_each(|object| match analyzer_catalog::about(object.id, catalog) {
             Ok(names) => add_made(rows, catalog, object, &names),
             Err(_) => add_broken(rows, catalog, object),
         }),
@@ -44,18 +44,18 @@ pub(super) fn add<'a>(rows: &mut Rows, catalog: &CatalogSnapshot, objects: impl 
 }
 
 /// Adds the dependencies of an event trigger or of a member of a publication, whose address is `own`.
-fn add_referenced(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, own: Address) {
+fn add_referenced(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, address: Address) {
     let (class, kind) =
         if object.kind == ObjectKind::EventTrigger { (PG_PROC, Normal) } else { (PG_PUBLICATION, Auto) };
-    rows.add(own, kind, object.objects.iter().map(|id| Address::new(class, oids::view(*id))));
+    rows.add(address, kind, object.objects.iter().map(|id| Address::new(class, oids::view(*id))));
     if object.kind == ObjectKind::PublishedSchema {
-        rows.add(own, Auto, [schema_address(catalog, &object.schema)]);
+        rows.add(address, Auto, [schema_address(catalog, &object.schema)]);
     }
     if let Some((table, listed)) = object.tables.first().zip(object.published_table()) {
         let table = Address::relation(oids::of(*table));
-        rows.add(own, Auto, [table]);
+        rows.add(address, Auto, [table]);
         rows.add(
-            own,
+            address,
             Normal,
             listed.columns.iter().chain(&listed.filter_columns).map(|id| Address { column: *id, ..table }),
         );
@@ -100,8 +100,8 @@ fn add_made(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, names: 
     let mut all = recorded_and_named(object, names);
     let query = all.iter().map(|row| row.dependent).find(|dependent| dependent.class == PG_REWRITE);
     for id in object.statements.iter().flat_map(|text| catalog.collations_in(text)) {
-        let (own, referenced) = (query.or(names.addresses(object.id).pop()), super::collation_address(id));
-        all.extend(own.map(|dependent| Dependency { dependent, referenced, kind: Normal }));
+        let (dependent, referenced) = (query.or(names.addresses(object.id).pop()), super::collation_address(id));
+        all.extend(dependent.map(|dependent| Dependency { dependent, referenced, kind: Normal }));
     }
     for Dependency { dependent, referenced, kind } in all {
         let (is_query, is_inner) = (dependent.class == PG_REWRITE, object_of(referenced.oid) == Some(object.id));
@@ -119,7 +119,9 @@ fn add_made(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, names: 
             }
             ObjectKind::Condition => {
                 let mut policies = object.rule_of.into_iter().flat_map(|table| catalog.policies_of(table));
-                let Some(policy) = policies.find(|own| own.conditions().any(|id| id == object.id)) else { continue };
+                let Some(policy) = policies.find(|candidate| candidate.conditions().any(|id| id == object.id)) else {
+                    continue;
+                };
                 Address::new(PG_POLICY, oids::of(policy.id))
             }
             _ => dependent,
@@ -137,7 +139,7 @@ fn add_made(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, names: 
     }
     if let Some(extension) = object.extension {
         let extension = Address::new(PG_EXTENSION, oids::view(extension));
-        names.addresses(object.id).into_iter().for_each(|own| rows.add(own, Extension, [extension]));
+        names.addresses(object.id).into_iter().for_each(|address| rows.add(address, Extension, [extension]));
     }
 }
 
@@ -155,8 +157,9 @@ fn meant(catalog: &CatalogSnapshot, user: &Object, names: &AnalyzerCatalog, refe
         (PG_PROC, _, Some(function)) if user.kind != ObjectKind::Operator => {
             let named = pg::aliases::ids(&user.statements.join("\n"));
             let operators = named.iter().flat_map(|id| names.addresses(*id));
-            let operators =
-                Vec::from_iter(operators.filter(|own| names.operator_function(own.oid) == Some(referenced.oid)));
+            let operators = Vec::from_iter(
+                operators.filter(|operator| names.operator_function(operator.oid) == Some(referenced.oid)),
+            );
             let is_called = operators.is_empty() || named.contains(&function.id);
             is_called.then_some(referenced).into_iter().chain(operators).collect()
         }

@@ -39,40 +39,40 @@ fn columns(table: &TableDescriptor, positions: impl IntoIterator<Item = usize>) 
 
 impl DependencyCollector<'_> {
     fn table(&mut self) {
-        let (table, own) = (self.table, self.table.address());
-        self.rows.add(own, Normal, [schema_address(self.catalog, &table.schema)]);
-        let [row, array] = [row_type(own.oid), row_type_array(own.oid)].map(|oid| Address::new(PG_TYPE, oid));
-        self.rows.add(row, Internal, [own]);
+        let (table, address) = (self.table, self.table.address());
+        self.rows.add(address, Normal, [schema_address(self.catalog, &table.schema)]);
+        let [row, array] = [row_type(address.oid), row_type_array(address.oid)].map(|oid| Address::new(PG_TYPE, oid));
+        self.rows.add(row, Internal, [address]);
         self.rows.add(array, Internal, [row]);
-        self.rows.add(own, Normal, table.family.of_type().map(|oid| Address::new(PG_TYPE, oid)));
+        self.rows.add(address, Normal, table.family.of_type().map(|oid| Address::new(PG_TYPE, oid)));
         let parents = table.family.parents.iter().map(|id| Address::relation(oids::of(*id)));
-        self.rows.add(own, if table.family.partition.is_some() { Auto } else { Normal }, parents);
+        self.rows.add(address, if table.family.partition.is_some() { Auto } else { Normal }, parents);
         if let Some(key) = &table.family.partitioned_by {
             let read = columns(table, table.partition_columns().iter().filter_map(|name| table.position(name)));
-            read.into_iter().for_each(|column| self.rows.add(column, Internal, [own]));
-            self.named_in(own, TextKind::PartitionKey, key);
+            read.into_iter().for_each(|column| self.rows.add(column, Internal, [address]));
+            self.named_in(address, TextKind::PartitionKey, key);
         }
         for policy in self.catalog.policies_of(table.id) {
-            self.rows.add(Address::new(PG_POLICY, oids::of(policy.id)), Auto, [own]);
+            self.rows.add(Address::new(PG_POLICY, oids::of(policy.id)), Auto, [address]);
         }
     }
 
     fn column(&mut self, at: usize) {
-        let (table, column, own) = (self.table, &self.table.columns[at], self.table.column_address(at));
+        let (table, column, column_address) = (self.table, &self.table.columns[at], self.table.column_address(at));
         let of_type = Address::new(PG_TYPE, column.column_type.pg_type.oid());
-        self.rows.add(own, Normal, Some(of_type).filter(|of_type| is_droppable(self.catalog, *of_type)));
+        self.rows.add(column_address, Normal, Some(of_type).filter(|of_type| is_droppable(self.catalog, *of_type)));
         self.rows.add(
-            own,
+            column_address,
             Normal,
             table.declared_collation(column).and_then(pg::oids::object_of).map(super::collation_address),
         );
         let default = Address::new(PG_ATTRDEF, oids::default(table, column.id));
         if let Some(text) = &column.generated {
-            self.rows.add(default, Internal, [own]);
+            self.rows.add(default, Internal, [column_address]);
             self.rows.add(default, Normal, columns(table, table.read_by(text)));
             self.named_in(default, column.assignment(), text);
         } else if let Some(text) = &column.default {
-            self.rows.add(default, Auto, [own]);
+            self.rows.add(default, Auto, [column_address]);
             match column.sequence {
                 Some(sequence) => self.rows.add(default, Normal, [Address::relation(oids::of(sequence))]),
                 None => self.named_in(default, column.assignment(), text),
@@ -94,62 +94,62 @@ impl DependencyCollector<'_> {
             self.rows.add(Address::relation(oids::primary_index(table)), Internal, [constraint]);
         }
         for index in &table.indexes {
-            let own = Address::relation(oids::of(index.id));
+            let address = Address::relation(oids::of(index.id));
             let constraint = index.constraint.then(|| Address::new(PG_CONSTRAINT, oids::unique_constraint(index)));
-            self.over(constraint.unwrap_or(own), index.positions());
-            self.rows.add(own, Internal, constraint);
+            self.over(constraint.unwrap_or(address), index.positions());
+            self.rows.add(address, Internal, constraint);
         }
     }
 
     fn expression_index(&mut self, index: &ExpressionIndex) {
-        let (table, own) = (self.table, Address::relation(oids::of(index.id)));
+        let (table, address) = (self.table, Address::relation(oids::of(index.id)));
         let texts = || index.keys.iter().map(|key| &key.expr).chain(&index.predicate);
         let clauses = index.clauses();
         let included = clauses.included.iter().filter_map(|name| table.position(name));
         if index.exclusion.is_some() {
             let constraint = Address::new(PG_CONSTRAINT, oids::exclusion_constraint(index));
             self.over(constraint, index.keys.iter().filter_map(|key| table.key_column(key)).chain(included));
-            self.rows.add(own, Internal, [constraint]);
+            self.rows.add(address, Internal, [constraint]);
             let computed = index.keys.iter().filter(|key| table.key_column(key).is_none()).map(|key| &key.expr);
             let read = computed.chain(&index.predicate).flat_map(|text| table.read_by(text));
-            self.rows.add(own, Auto, columns(table, read));
+            self.rows.add(address, Auto, columns(table, read));
         } else {
-            self.over(own, texts().flat_map(|text| table.read_by(text)).chain(included));
+            self.over(address, texts().flat_map(|text| table.read_by(text)).chain(included));
             let has_column =
                 !clauses.included.is_empty() || index.keys.iter().any(|key| table.key_column(key).is_some());
-            self.rows.add(own, Auto, (!has_column).then(|| table.address()));
+            self.rows.add(address, Auto, (!has_column).then(|| table.address()));
         }
-        texts().for_each(|text| self.named_in(own, TextKind::Expression, text));
+        texts().for_each(|text| self.named_in(address, TextKind::Expression, text));
         let classes = index.keys.iter().zip(&clauses.keys).filter_map(|(key, clauses)| {
-            let (of, named) = (key.column_type.pg_type.oid(), clauses.class.as_ref());
-            let found = self.catalog.class_of_stored_key(index.method(), of, named).ok()?;
+            let (type_oid, named) = (key.column_type.pg_type.oid(), clauses.class.as_ref());
+            let found = self.catalog.class_of_stored_key(index.method(), type_oid, named).ok()?;
             self.catalog.oid_of_class(found.class).filter(|_| found.schema.is_some())
         });
-        self.rows.add(own, Normal, classes.map(|oid| Address::new(PG_OPCLASS, oid)));
+        self.rows.add(address, Normal, classes.map(|oid| Address::new(PG_OPCLASS, oid)));
     }
 
     fn constraints(&mut self) {
         let (catalog, table) = (self.catalog, self.table);
         for check in &table.checks {
-            let own = Address::new(PG_CONSTRAINT, oids::of(check.id));
-            self.over(own, table.read_by(&check.expr));
-            self.rows.add(own, Normal, columns(table, table.read_by(&check.expr)));
-            self.named_in(own, TextKind::Expression, &check.expr);
+            let address = Address::new(PG_CONSTRAINT, oids::of(check.id));
+            self.over(address, table.read_by(&check.expr));
+            self.rows.add(address, Normal, columns(table, table.read_by(&check.expr)));
+            self.named_in(address, TextKind::Expression, &check.expr);
         }
         for key in &table.foreign_keys {
-            let own = Address::new(PG_CONSTRAINT, oids::of(key.id));
-            self.over(own, key.columns.iter().copied());
+            let address = Address::new(PG_CONSTRAINT, oids::of(key.id));
+            self.over(address, key.columns.iter().copied());
             let count = if catalog.inherited_key(table, key).is_some() { 1 } else { usize::MAX };
             let constraint_for = |parent: &Table| {
                 parent.partition_constraint(key.id).map(|(id, _)| Address::new(PG_CONSTRAINT, oids::of(id)))
             };
             for parent in catalog.with_partitions(key.parent).into_iter().take(count) {
                 let Ok(key) = catalog.key_within(key, parent) else { continue };
-                let dependent = constraint_for(parent).unwrap_or(own);
-                if dependent != own {
+                let dependent = constraint_for(parent).unwrap_or(address);
+                if dependent != address {
                     self.over(dependent, key.columns.iter().copied());
                     let above = catalog.partitioned(parent.id).and_then(constraint_for);
-                    self.rows.add(dependent, Internal, [above.unwrap_or(own)]);
+                    self.rows.add(dependent, Internal, [above.unwrap_or(address)]);
                 }
                 self.rows.add(dependent, Normal, columns(parent, key.referenced.iter().copied()));
                 self.rows.add(dependent, Normal, [Address::relation(oids::index_of_key(parent, &key))]);
@@ -193,16 +193,16 @@ pub fn partition_members(catalog: &CatalogSnapshot, table: &TableDescriptor) -> 
             constraints.push([oids::key_constraint(table, link.own), oids::key_constraint(parent, link.above)]);
         }
     }
-    let is_free = |taken: &[[u32; 2]], id: u32| taken.iter().all(|[own, _]| *own != oids::of(id));
+    let is_free = |taken: &[[u32; 2]], id: u32| taken.iter().all(|[candidate, _]| *candidate != oids::of(id));
     for above in &parent.foreign_keys {
         let alike = table
             .foreign_keys
             .iter()
-            .filter(|own| own.is_like((table, parent), above) && is_free(&constraints, own.id));
-        let own = alike.min_by_key(|own| own.name != above.name);
-        constraints.extend(own.map(|own| [own.id, above.id].map(oids::of)));
+            .filter(|foreign_key| foreign_key.is_like((table, parent), above) && is_free(&constraints, foreign_key.id));
+        let partition_key = alike.min_by_key(|partition_key| partition_key.name != above.name);
+        constraints.extend(partition_key.map(|partition_key| [partition_key.id, above.id].map(oids::of)));
     }
     let indexes = indexes.into_iter().map(|pair| pair.map(Address::relation));
     let constraints = constraints.into_iter().map(|pair| pair.map(|oid| Address::new(PG_CONSTRAINT, oid)));
-    indexes.chain(constraints).map(|[own, above]| PartitionMember { own, above }).collect()
+    indexes.chain(constraints).map(|[index, above]| PartitionMember { own: index, above }).collect()
 }

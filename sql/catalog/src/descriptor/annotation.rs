@@ -111,14 +111,16 @@ impl TableRelationships {
 
     /// Moves each annotation of this kind to the part that `new_part` returns for its present one.
     pub fn renumber_annotations(&mut self, topic: AnnotationKind, new_part: impl Fn(u32) -> u32) {
-        let moved = |own: u64| if own >> 32 == topic as u64 { key(topic, new_part(own as u32)) } else { own };
+        let moved = |stored_key: u64| {
+            if stored_key >> 32 == topic as u64 { key(topic, new_part(stored_key as u32)) } else { stored_key }
+        };
         let all = std::mem::take(&mut self.annotations);
-        self.annotations = all.into_iter().map(|(own, text)| (moved(own), text)).collect();
+        self.annotations = all.into_iter().map(|(stored_key, text)| (moved(stored_key), text)).collect();
     }
 
     /// Removes the annotations of this kind for which `is_removed` holds.
     pub fn remove_annotations(&mut self, topic: AnnotationKind, is_removed: impl Fn(&str) -> bool) {
-        self.annotations.retain(|own, text| own >> 32 != topic as u64 || !is_removed(text));
+        self.annotations.retain(|annotation, text| annotation >> 32 != topic as u64 || !is_removed(text));
     }
 }
 
@@ -143,7 +145,7 @@ impl TableDescriptor {
     /// Returns the id of each foreign key that has a constraint for this partition, with the id and the name of that.
     pub fn partition_constraints(&self) -> impl Iterator<Item = (u32, u32, &str)> {
         let [first, last] = [0, u32::MAX].map(|part| key(AnnotationKind::PartitionConstraint, part));
-        let keys = self.family.annotations.range(first..=last).map(|(own, _)| *own as u32);
+        let keys = self.family.annotations.range(first..=last).map(|(stored_key, _)| *stored_key as u32);
         keys.filter_map(|key| self.partition_constraint(key).map(|(id, name)| (key, id, name)))
     }
 

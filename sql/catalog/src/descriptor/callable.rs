@@ -56,7 +56,9 @@ impl ReferencedRoutines {
     /// user-written function, or a built-in function that depends on the session.
     pub fn needs_session(&self, text: &str) -> bool {
         let named = aliases::ids(text);
-        self.objects.iter().any(|own| own.extension.is_none() && !own.kind.is_text_search() && named.contains(&own.id))
+        self.objects
+            .iter()
+            .any(|object| object.extension.is_none() && !object.kind.is_text_search() && named.contains(&object.id))
             || pg::binding::needs_session(text)
     }
 
@@ -113,7 +115,9 @@ impl ReferencedRoutines {
 
     /// Adds the sequences and other relations that the expressions reference to the analyser catalog `names`.
     pub fn add_relations(&self, names: &mut AnalyzerCatalog) -> SqlResult<()> {
-        self.sequences.iter().try_for_each(|own| names.add_sequence(own.id, &own.schema, &own.name))?;
+        self.sequences
+            .iter()
+            .try_for_each(|sequence| names.add_sequence(sequence.id, &sequence.schema, &sequence.name))?;
         Ok(self.relations.iter().try_for_each(|(oid, schema, name)| names.add_name(*oid, schema, name))?)
     }
 }

@@ -61,7 +61,7 @@ impl ForeignKeyDescriptor {
     }
 
     /// Returns true if this constraint on the table `own` is equivalent to `other` on the table `others`.
-    pub fn is_like(&self, (own, others): (&TableDescriptor, &TableDescriptor), other: &Self) -> bool {
+    pub fn is_like(&self, (table, others): (&TableDescriptor, &TableDescriptor), other: &Self) -> bool {
         let rules = |key: &Self| {
             (
                 key.parent,
@@ -73,7 +73,7 @@ impl ForeignKeyDescriptor {
                 key.deferral,
             )
         };
-        rules(self) == rules(other) && names(own, &self.columns) == names(others, &other.columns)
+        rules(self) == rules(other) && names(table, &self.columns) == names(others, &other.columns)
     }
 
     /// Returns the text of `pg_get_constraintdef`. With `qualified`, the parent's name includes its schema.

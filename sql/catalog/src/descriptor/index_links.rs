@@ -37,7 +37,7 @@ impl TableDescriptor {
     /// Returns whether the index is valid: it is fully built and, on a partitioned table, covers all partitions.
     pub fn is_valid_index(&self, id: u32) -> bool {
         self.annotation(AnnotationKind::IncompleteIndex, id).is_none()
-            && self.stored_indexes().all(|own| own != (id, false))
+            && self.stored_indexes().all(|index_id| index_id != (id, false))
     }
 
     /// Returns whether writers add entries to the index (`pg_index.indisready`).
@@ -55,8 +55,8 @@ impl TableDescriptor {
     /// that was made below cluster version 3, where the definitions of the indexes decide.
     pub fn stored_index_links(&self) -> Option<Vec<IndexLink>> {
         let link = |pair: &str| {
-            let (own, above) = pair.split_once(':')?;
-            Some(IndexLink { own: own.parse().ok()?, above: above.parse().ok()? })
+            let (own_id, above) = pair.split_once(':')?;
+            Some(IndexLink { own: own_id.parse().ok()?, above: above.parse().ok()? })
         };
         Some(self.annotation(AnnotationKind::IndexLinks, WHOLE)?.split(',').filter_map(link).collect())
     }

@@ -197,7 +197,8 @@ pub struct IndexDescriptor {
 impl IndexDescriptor {
     /// Returns true if the key columns are exactly `columns`, in any order.
     pub fn is_over(&self, columns: &[usize]) -> bool {
-        self.columns.len() == columns.len() && columns.iter().all(|at| self.columns.iter().any(|own| own.at == *at))
+        self.columns.len() == columns.len()
+            && columns.iter().all(|at| self.columns.iter().any(|column| column.at == *at))
     }
 
     /// Returns the positions of the key columns, followed by those of the INCLUDE columns.
@@ -211,7 +212,7 @@ impl IndexDescriptor {
     }
     /// Returns true if this index is equivalent to the index `other`. `own` and `others` are their respective tables.
     /// Columns are compared by name.
-    pub fn is_like(&self, (own, others): (&TableDescriptor, &TableDescriptor), other: &IndexDescriptor) -> bool {
+    pub fn is_like(&self, (own_table, others): (&TableDescriptor, &TableDescriptor), other: &IndexDescriptor) -> bool {
         let columns = |table: &TableDescriptor, index: &IndexDescriptor| -> Vec<(String, bool, bool)> {
             let column =
                 |column: &IndexColumn| (table.columns[column.at].name.clone(), column.descending, column.nulls_first);
@@ -221,8 +222,8 @@ impl IndexDescriptor {
             table.annotation(annotation::AnnotationKind::OperatorClasses, index.id).map(str::to_owned)
         };
         (self.unique, self.constraint, self.nulls_distinct) == (other.unique, other.constraint, other.nulls_distinct)
-            && classes(own, self) == classes(others, other)
-            && columns(own, self) == columns(others, other)
+            && classes(own_table, self) == classes(others, other)
+            && columns(own_table, self) == columns(others, other)
     }
     /// Returns true if the index is unique and not deferrable, so that it never holds duplicates.
     pub fn is_strict(&self) -> bool {
@@ -399,18 +400,18 @@ impl TableDescriptor {
             .iter()
             .flat_map(|index| index.keys.iter().map(|key| &key.expr).chain(&index.predicate));
         let partitions =
-            self.family.partitioned_by.iter().chain(self.family.partition.iter().map(|own| &own.constraint));
+            self.family.partitioned_by.iter().chain(self.family.partition.iter().map(|member| &member.constraint));
         columns.chain(checks).chain(keys).chain(partitions).map(String::as_str)
     }
     /// Keeps only the columns at the positions `kept`, and drops the indexes and foreign keys that use other columns.
     /// The caller must keep the key columns or set a new key.
-    pub fn with_columns(mut self, kept: &[usize]) -> TableDescriptor {
-        let place = |at: &usize| kept.iter().position(|known| known == at);
+    pub fn with_columns(mut self, kept_positions: &[usize]) -> TableDescriptor {
+        let place = |at: &usize| kept_positions.iter().position(|candidate| candidate == at);
         let all = |columns: &[usize]| columns.iter().map(place).collect::<Option<Vec<usize>>>();
-        self.columns = kept.iter().map(|at| self.columns[*at].clone()).collect();
+        self.columns = kept_positions.iter().map(|at| self.columns[*at].clone()).collect();
         self.key = self.key.iter().filter_map(place).collect();
         let id = self.id;
-        self.indexes.retain(|index| index.positions().all(|at| kept.contains(&at)));
+        self.indexes.retain(|index| index.positions().all(|at| kept_positions.contains(&at)));
         for column in self.indexes.iter_mut().flat_map(|index| &mut index.columns) {
             column.at = place(&column.at).unwrap_or_default();
         }
@@ -550,7 +551,8 @@ impl TableDescriptor {
     }
     /// Returns true if the table has a readable (public) index that is missing or not yet readable in `other`.
     pub fn has_index_beyond(&self, other: &TableDescriptor) -> bool {
-        self.stored_indexes().any(|own @ (_, public)| public && !other.stored_indexes().any(|known| known == own))
+        self.stored_indexes()
+            .any(|index_id @ (_, public)| public && !other.stored_indexes().any(|candidate| candidate == index_id))
     }
     /// Returns the plain secondary indexes that are fully built, so that queries may read them.
     pub fn public_indexes(&self) -> impl Iterator<Item = &IndexDescriptor> {

@@ -222,8 +222,10 @@ impl From<&ExpressionIndex> for ExpressionIndexRecord {
             entries: entries.into(),
             building: !public,
             only_pruned,
-            exclusion: exclusion
-                .map(|own| ExclusionRecord { operators: own.operators, deferral: own.deferral.number() }),
+            exclusion: exclusion.map(|exclusion| ExclusionRecord {
+                operators: exclusion.operators,
+                deferral: exclusion.deferral.number(),
+            }),
         }
     }
 }

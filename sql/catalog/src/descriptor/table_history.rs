@@ -26,8 +26,9 @@ impl TableHistory {
         if old.storage_id != new.storage_id || key(old) != key(new) {
             self.replaced_at = ts;
         }
-        self.indexed_at.retain(|id, _| new.stored_indexes().any(|(known, _)| known == *id));
-        let added = new.stored_indexes().filter(|index| index.1 && !old.stored_indexes().any(|known| known == *index));
+        self.indexed_at.retain(|id, _| new.stored_indexes().any(|(index_id, _)| index_id == *id));
+        let added =
+            new.stored_indexes().filter(|index| index.1 && !old.stored_indexes().any(|index_id| index_id == *index));
         self.indexed_at.extend(added.map(|(id, _)| (id, ts)));
     }
 

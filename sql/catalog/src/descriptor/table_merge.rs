@@ -42,9 +42,10 @@ pub(crate) fn merge(
     };
     let links = sides.map(TableDescriptor::stored_index_links);
     if links.iter().any(Option::is_some) {
-        merged.store_index_links(&merge_lists(links.each_ref().map(|own| own.as_deref().unwrap_or(&[])), |link| {
-            link.own
-        })?);
+        merged.store_index_links(&merge_lists(
+            links.each_ref().map(|link_list| link_list.as_deref().unwrap_or(&[])),
+            |link| link.own,
+        )?);
     }
     let mut names = BTreeSet::new();
     let has_distinct_names = merged.relation_names().all(|name| names.insert(name.clone()));

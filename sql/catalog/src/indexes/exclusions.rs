@@ -24,15 +24,16 @@ pub fn definition(snapshot: &CatalogSnapshot, table: &TableDescriptor, oid: u32,
     let operator = |(key, name): (&IndexExpression, &String)| {
         let base = Some(key.column_type.pg_type.below_domains().oid()).filter(|of| pg::types::is_of_extension(*of));
         match base.and_then(pg::oids::object_of).and_then(|id| snapshot.object(id)) {
-            Some(own) if snapshot.searched().schemas().all(|schema| schema != own.schema) => {
-                format!("OPERATOR({}.{name})", quoted(&own.schema))
+            Some(operator) if snapshot.searched().schemas().all(|schema| schema != operator.schema) => {
+                format!("OPERATOR({}.{name})", quoted(&operator.schema))
             }
             _ => name.clone(),
         }
     };
     let operators = Vec::from_iter(index.keys.iter().zip(&exclusion.operators).map(operator));
-    let shown = indexes::shown(snapshot, table, index).definition;
-    let clause = pg::ddl::exclusion_definition(if pretty { &shown.pretty } else { &shown.plain }, &operators).ok()?;
+    let definition = indexes::shown(snapshot, table, index).definition;
+    let clause =
+        pg::ddl::exclusion_definition(if pretty { &definition.pretty } else { &definition.plain }, &operators).ok()?;
     Some(text(clause + exclusion.deferral.words()))
 }
 

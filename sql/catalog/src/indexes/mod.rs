@@ -78,8 +78,9 @@ impl Index<'_> {
     /// column, and for a property that is unknown or does not apply (manual, table 9.71).
     pub fn column_property(&self, snapshot: &CatalogSnapshot, number: i64, property: &str) -> Option<bool> {
         let column = self.columns.get(usize::try_from(number - 1).ok()?)?;
-        let (key, of) = (column.key.as_ref(), column.column_type.pg_type.oid());
-        let class = key.and_then(|key| snapshot.class_of_stored_key(self.method_name(), of, key.class.as_ref()).ok());
+        let (key, type_oid) = (column.key.as_ref(), column.column_type.pg_type.oid());
+        let class =
+            key.and_then(|key| snapshot.class_of_stored_key(self.method_name(), type_oid, key.class.as_ref()).ok());
         let is_method = |names: &[&str]| names.contains(&self.method_name());
         let is_ordered = is_method(&["btree"]);
         Some(match property.to_ascii_lowercase().as_str() {
@@ -88,7 +89,7 @@ impl Index<'_> {
             "nulls_first" => key?.nulls_first && is_ordered,
             "nulls_last" => !key?.nulls_first && is_ordered,
             "orderable" => key.is_some() && is_ordered,
-            "distance_orderable" => class.is_some_and(|own| own.class.has_distance),
+            "distance_orderable" => class.is_some_and(|operator_class| operator_class.class.has_distance),
             "returnable" => is_ordered,
             "search_array" => key.map(|_| is_ordered)?,
             "search_nulls" => key.map(|_| is_method(&["btree", "gist", "spgist", "brin"]))?,
@@ -113,8 +114,8 @@ impl Index<'_> {
 pub fn covers_partitions(snapshot: &CatalogSnapshot, table: &TableDescriptor, oid: u32) -> bool {
     let partitions = table.family.children.iter().filter(|_| table.family.partitioned_by.is_some());
     partitions.filter_map(|id| snapshot.by_id(*id)).all(|partition| {
-        let own = partition_members(snapshot, partition).into_iter().find(|member| member.above.oid == oid);
-        own.is_some_and(|member| covers_partitions(snapshot, partition, member.own.oid))
+        let own_member = partition_members(snapshot, partition).into_iter().find(|member| member.above.oid == oid);
+        own_member.is_some_and(|member| covers_partitions(snapshot, partition, member.own.oid))
     })
 }
 
@@ -136,8 +137,8 @@ fn primary(oid: u32, name: &str, columns: Vec<Column>) -> Index<'_> {
 }
 
 fn column(table: &TableDescriptor, at: usize, key: Option<KeyClauses>) -> Column {
-    let own = &table.columns[at];
-    Column { name: own.name.clone(), number: own.id, column_type: own.column_type, key }
+    let own_column = &table.columns[at];
+    Column { name: own_column.name.clone(), number: own_column.id, column_type: own_column.column_type, key }
 }
 
 fn plain<'a>(table: &TableDescriptor, index: &'a IndexDescriptor) -> Index<'a> {
@@ -180,7 +181,7 @@ fn on_expressions<'a>(table: &TableDescriptor, index: &'a ExpressionIndex) -> In
         unique: index.unique,
         nulls_distinct: index.nulls_distinct,
         on_expressions: Some(index),
-        immediate: index.exclusion.as_ref().is_none_or(|own| own.deferral == pg::ddl::Deferral::Never),
+        immediate: index.exclusion.as_ref().is_none_or(|exclusion| exclusion.deferral == pg::ddl::Deferral::Never),
         ..primary(oids::of(index.id), &index.name, columns)
     }
 }
@@ -191,31 +192,32 @@ pub fn shown(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Expres
     if index.exclusion.is_some() {
         // The analyser has a stand-in under the name of an exclusion constraint, so deparse the index under another.
         const NAME: &str = "index of an exclusion constraint";
-        let mut own =
+        let mut own_definition =
             shown(snapshot, table, &ExpressionIndex { name: NAME.to_owned(), exclusion: None, ..index.clone() });
-        for text in [&mut own.definition.plain, &mut own.definition.pretty] {
+        for text in [&mut own_definition.definition.plain, &mut own_definition.definition.pretty] {
             *text = text.replacen(&quoted(NAME), &quoted(&index.name), 1);
         }
-        return own;
+        return own_definition;
     }
     let schemas = snapshot.searched().lookup_order();
     let (definition, names) = (index.statement(table), analyzer_catalog::of_table(table, snapshot).ok());
     // Try to deparse the whole CREATE INDEX statement. That works only for btree and hash indexes; for other methods,
     // fall through and deparse each expression separately.
-    if let Some(mut shown) = names.as_ref().and_then(|names| names.shown_index(&index.name, &definition, &schemas).ok())
+    if let Some(mut deparsed) =
+        names.as_ref().and_then(|names| names.shown_index(&index.name, &definition, &schemas).ok())
     {
         // The rupg library does not keep an index's storage parameters.
         let clause = with_clause(&index.clauses().parameters);
         for text in
-            [&mut shown.definition.plain, &mut shown.definition.pretty].into_iter().filter(|_| !clause.is_empty())
+            [&mut deparsed.definition.plain, &mut deparsed.definition.pretty].into_iter().filter(|_| !clause.is_empty())
         {
             *text = pg::ddl::with_index_parameters(text, &clause).unwrap_or_else(|_| text.clone());
         }
-        return shown;
+        return deparsed;
     }
     let value = |text: &String| {
-        let shown = names.as_ref().and_then(|names| names.shown_value(table.id, text, &schemas).ok());
-        shown.unwrap_or_else(|| ShownExpression {
+        let deparsed = names.as_ref().and_then(|names| names.shown_value(table.id, text, &schemas).ok());
+        deparsed.unwrap_or_else(|| ShownExpression {
             plain: snapshot.without_aliases(text),
             pretty: snapshot.without_aliases(text),
         })
@@ -230,21 +232,22 @@ pub fn shown(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Expres
     let on = format!("INDEX {} ON ", quoted(&index.name));
     let definition = definition.replacen(&on, &format!("{on}{only}"), 1);
     let both = |form: &dyn Fn(fn(&ShownExpression) -> &str) -> String| ShownExpression {
-        plain: form(|shown| &shown.plain),
-        pretty: form(|shown| &shown.pretty),
+        plain: form(|deparsed| &deparsed.plain),
+        pretty: form(|deparsed| &deparsed.pretty),
     };
     let written = |form: fn(&ShownExpression) -> &str| {
-        let keys = keys.iter().map(|(_, shown)| shown.as_ref());
+        let keys = keys.iter().map(|(_, deparsed)| deparsed.as_ref());
         with_shown(&definition, keys, predicate.as_ref(), form).unwrap_or_else(|| definition.clone())
     };
-    let expressions = Vec::from_iter(keys.iter().filter_map(|(_, shown)| shown.as_ref()));
-    let list =
-        |form: fn(&ShownExpression) -> &str| Vec::from_iter(expressions.iter().map(|shown| form(shown))).join(", ");
+    let expressions = Vec::from_iter(keys.iter().filter_map(|(_, deparsed)| deparsed.as_ref()));
+    let list = |form: fn(&ShownExpression) -> &str| {
+        Vec::from_iter(expressions.iter().map(|expression| form(expression))).join(", ")
+    };
     ShownIndex {
         definition: both(&written),
         columns: keys
             .iter()
-            .map(|(key_text, shown)| shown.as_ref().map_or(*key_text, |shown| &shown.plain).clone())
+            .map(|(key_text, deparsed)| deparsed.as_ref().map_or(*key_text, |deparsed| &deparsed.plain).clone())
             .collect(),
         expressions: (!expressions.is_empty()).then(|| both(&list)),
         predicate,
@@ -266,26 +269,26 @@ fn with_shown<'a>(
     };
     let mut text = head.trim_end().to_owned();
     let mut from = text.find(" USING ").and_then(|at| Some(at + text[at..].find('(')? + 1))?;
-    for (key, shown) in create.keys.iter().zip(keys) {
+    for (key, deparsed) in create.keys.iter().zip(keys) {
         let stored = &key.expr.text;
         // A column with a collation is stored as an expression in parentheses, and shown without them.
-        let (stored, shown) = match shown {
-            Some(shown) if pg::ddl::collated_column(stored).is_some() && text.contains(&format!("({stored})")) => {
-                (format!("({stored})"), shown.pretty.as_str())
+        let (stored, key_text) = match deparsed {
+            Some(deparsed) if pg::ddl::collated_column(stored).is_some() && text.contains(&format!("({stored})")) => {
+                (format!("({stored})"), deparsed.pretty.as_str())
             }
-            Some(shown) => (stored.clone(), form(shown)),
+            Some(deparsed) => (stored.clone(), form(deparsed)),
             None => continue,
         };
         let at = from + text[from..].find(&stored)?;
-        text.replace_range(at..at + stored.len(), shown);
-        from = at + shown.len();
+        text.replace_range(at..at + stored.len(), key_text);
+        from = at + key_text.len();
     }
-    Some(text + &predicate.map_or_else(String::new, |shown| format!(" WHERE {}", form(shown))))
+    Some(text + &predicate.map_or_else(String::new, |shown_predicate| format!(" WHERE {}", form(shown_predicate))))
 }
 
 /// Returns the WITH clause for `name=value` pairs, with a leading space. It is empty if there are none.
 pub fn with_clause(parameters: &[String]) -> String {
     let pairs = parameters.iter().filter_map(|parameter| parameter.split_once('='));
-    let shown = Vec::from_iter(pairs.map(|(name, value)| format!("{name}={}", quoted(value).replace('"', "'"))));
-    if shown.is_empty() { String::new() } else { format!(" WITH ({})", shown.join(", ")) }
+    let assignments = Vec::from_iter(pairs.map(|(name, value)| format!("{name}={}", quoted(value).replace('"', "'"))));
+    if assignments.is_empty() { String::new() } else { format!(" WITH ({})", assignments.join(", ")) }
 }

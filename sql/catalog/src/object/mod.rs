@@ -56,8 +56,8 @@ pub struct ObjectDescriptor {
 
 impl ObjectDescriptor {
     /// Creates version 1 of an object, defined by `statements` under the search path `path`.
-    pub fn new(id: u32, made: pg::Object, statements: Vec<String>, path: Vec<String>) -> Self {
-        let pg::Object { kind, schema, name, others, rule_of, tables, objects } = made;
+    pub fn new(id: u32, object: pg::Object, statements: Vec<String>, path: Vec<String>) -> Self {
+        let pg::Object { kind, schema, name, others, rule_of, tables, objects } = object;
         ObjectDescriptor {
             id,
             kind,
@@ -78,8 +78,8 @@ impl ObjectDescriptor {
     /// Creates version 1 of an object that has no SQL definition, is in no schema, and refers to no other object.
     pub fn with_properties(id: u32, kind: ObjectKind, name: String, properties: Option<Properties>) -> Self {
         let (others, tables, objects) = (Vec::new(), Vec::new(), Vec::new());
-        let made = pg::Object { kind, schema: String::new(), name, others, rule_of: None, tables, objects };
-        ObjectDescriptor { properties, ..Self::new(id, made, Vec::new(), Vec::new()) }
+        let object = pg::Object { kind, schema: String::new(), name, others, rule_of: None, tables, objects };
+        ObjectDescriptor { properties, ..Self::new(id, object, Vec::new(), Vec::new()) }
     }
     /// Returns the next version of the descriptor, with other properties.
     pub fn changed(&self, properties: Properties) -> Self {
@@ -87,15 +87,19 @@ impl ObjectDescriptor {
     }
     /// Returns the parameters of a publication; `None` for another kind of object.
     pub fn publication(&self) -> Option<&Publication> {
-        if let Some(Properties::Publication(own)) = &self.properties { Some(own) } else { None }
+        if let Some(Properties::Publication(publication)) = &self.properties { Some(publication) } else { None }
     }
     /// Returns the column list and row filter of a table in a publication; `None` for another kind of object.
     pub fn published_table(&self) -> Option<&PublishedTable> {
-        if let Some(Properties::PublishedTable(own)) = &self.properties { Some(own) } else { None }
+        if let Some(Properties::PublishedTable(published_table)) = &self.properties {
+            Some(published_table)
+        } else {
+            None
+        }
     }
     /// Returns the fields of an event trigger; `None` for another kind of object.
     pub fn event_trigger(&self) -> Option<&EventTrigger> {
-        if let Some(Properties::EventTrigger(own)) = &self.properties { Some(own) } else { None }
+        if let Some(Properties::EventTrigger(event_trigger)) = &self.properties { Some(event_trigger) } else { None }
     }
     /// Creates the tombstone that marks the schema `public` as [dropped](Self::is_gone).
     pub fn gone_public(id: u32) -> Self {
@@ -208,7 +212,7 @@ pub fn encode(object: &ObjectDescriptor) -> Bytes {
     let object = object.clone();
     versioned(&ObjectRecord {
         id: object.id,
-        kind: KINDS.iter().position(|known| *known == object.kind).unwrap_or_default() as u32,
+        kind: KINDS.iter().position(|kind| *kind == object.kind).unwrap_or_default() as u32,
         schema: object.schema,
         name: object.name,
         version: object.version,

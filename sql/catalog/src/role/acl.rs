@@ -62,7 +62,7 @@ pub fn named(name: &str) -> Option<Privileges> {
     match name.to_ascii_uppercase().as_str() {
         "TEMPORARY" => Some(TEMPORARY),
         "RULE" => Some(0),
-        name => NAMES.iter().position(|known| *known == name).map(|at| 1 << at),
+        name => NAMES.iter().position(|candidate| *candidate == name).map(|at| 1 << at),
     }
 }
 
@@ -95,8 +95,8 @@ impl AclItem {
             name if name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') => name,
             name => format!("\"{}\"", name.replace('"', "\"\"")),
         };
-        let held = LETTERS.chars().enumerate().filter(|(at, _)| self.privileges >> at & 1 == 1);
-        let letters: String = held
+        let held_letters = LETTERS.chars().enumerate().filter(|(at, _)| self.privileges >> at & 1 == 1);
+        let letters: String = held_letters
             .flat_map(|(at, letter)| [Some(letter), (self.options >> at & 1 == 1).then_some('*')])
             .flatten()
             .collect();
@@ -142,9 +142,9 @@ impl Acl {
     pub fn held(&self, roles: &[u32], owner: u32) -> HeldPrivileges {
         let items = self.items.iter().filter(|item| item.grantee == PUBLIC || roles.contains(&item.grantee));
         let first = HeldPrivileges { privileges: 0, options: if roles.contains(&owner) { Privileges::MAX } else { 0 } };
-        items.fold(first, |held, item| HeldPrivileges {
-            privileges: held.privileges | item.privileges,
-            options: held.options | item.options,
+        items.fold(first, |held_item, item| HeldPrivileges {
+            privileges: held_item.privileges | item.privileges,
+            options: held_item.options | item.options,
         })
     }
 

@@ -288,7 +288,7 @@ impl Roles {
         let (mut found, mut at) = (vec![member], 0);
         while let Some(&member) = found.get(at) {
             at += 1;
-            for membership in self.all_memberships().filter(|known| known.member == member) {
+            for membership in self.all_memberships().filter(|candidate| candidate.member == member) {
                 if !found.contains(&membership.role) && (!inheriting || self.inherits(member)) {
                     found.push(membership.role);
                 }
@@ -300,15 +300,18 @@ impl Roles {
     pub fn is_admin(&self, member: u32, role: u32) -> bool {
         let reached = self.reached(member, false);
         self.is_superuser(member)
-            || self.memberships.iter().any(|known| known.admin && known.role == role && reached.contains(&known.member))
+            || self
+                .memberships
+                .iter()
+                .any(|membership| membership.admin && membership.role == role && reached.contains(&membership.member))
     }
     /// Returns the default settings for a session of `role` in `database`, ordered from least to most specific.
     pub fn defaults_of(&self, role: u32, database: u32) -> Vec<&SettingDefault> {
-        let applies = |known: &&SettingDefault| {
-            known.role.is_none_or(|of| of == role) && known.database.is_none_or(|of| of == database)
+        let applies = |default: &&SettingDefault| {
+            default.role.is_none_or(|of| of == role) && default.database.is_none_or(|of| of == database)
         };
         let mut found: Vec<_> = self.defaults.iter().filter(applies).collect();
-        found.sort_by_key(|known| (known.role, known.database));
+        found.sort_by_key(|default| (default.role, default.database));
         found
     }
     /// The connection limit of a database; −1 for no limit.

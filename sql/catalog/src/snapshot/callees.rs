@@ -63,10 +63,10 @@ impl ReferencedRoutines {
     pub fn with_late_sequences(mut self, text: &str, catalog: &CatalogSnapshot) -> Self {
         let words = words(text);
         let late = catalog.candidates_in(&words).into_iter().filter(|id| !self.named.contains(id));
-        let late = late.filter_map(|id| catalog.sequence(id)).filter(|own| words.contains(&own.name));
-        let is_reachable = |own: &&Sequence| {
-            words.contains(&own.schema)
-                || catalog.resolve_sequence(None, &own.name).is_ok_and(|found| found.id == own.id)
+        let late = late.filter_map(|id| catalog.sequence(id)).filter(|sequence| words.contains(&sequence.name));
+        let is_reachable = |sequence: &&Sequence| {
+            words.contains(&sequence.schema)
+                || catalog.resolve_sequence(None, &sequence.name).is_ok_and(|found| found.id == sequence.id)
         };
         let late = Vec::from_iter(late.filter(is_reachable).cloned());
         self.sequences.extend(late);

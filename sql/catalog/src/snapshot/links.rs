@@ -41,7 +41,7 @@ impl CatalogSnapshot {
         while let Some(table) = found.get(at).copied() {
             at += 1;
             for child in table.family.children.iter().filter_map(|id| self.by_id(*id)) {
-                if is_wanted(child) && !found.iter().any(|known| known.id == child.id) {
+                if is_wanted(child) && !found.iter().any(|candidate| candidate.id == child.id) {
                     found.push(child);
                 }
             }
@@ -92,7 +92,7 @@ impl CatalogSnapshot {
         let keys = self.by_id(table).into_iter().flat_map(|table| &table.foreign_keys);
         let mut reached = vec![(table, Mode::RowExclusive)];
         for parent in keys.flat_map(|key| self.referenced_partitions(key.parent)).map(|parent| parent.id) {
-            if !reached.iter().any(|(known, _)| *known == parent) {
+            if !reached.iter().any(|(candidate, _)| *candidate == parent) {
                 reached.push((parent, Mode::RowShare));
             }
         }

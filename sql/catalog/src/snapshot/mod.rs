@@ -269,7 +269,7 @@ impl CatalogSnapshot {
         match name.schema.as_deref() {
             None | Some("pg_temp") if temporary => Ok(self.searched.temporary.to_string()),
             None if self.searched.begins_with_temporary => Ok(self.searched.temporary.to_string()),
-            Some(own) if own == &*self.searched.temporary => Ok(own.to_owned()),
+            Some(explicit_schema) if explicit_schema == &*self.searched.temporary => Ok(explicit_schema.to_owned()),
             Some(_) if temporary => Err(SqlError::new(
                 SqlState::INVALID_TABLE_DEFINITION,
                 "cannot create temporary relation in non-temporary schema",
@@ -402,7 +402,7 @@ impl CatalogSnapshot {
         let inside = |inside: &str| {
             self.candidates(name)
                 .filter_map(|id| self.sequence(id))
-                .find(|known| known.schema == inside && known.name == name)
+                .find(|candidate| candidate.schema == inside && candidate.name == name)
         };
         if let Some(found) = self.schema_of_relation(schema, name).and_then(inside) {
             return Ok(found);
@@ -475,8 +475,8 @@ impl CatalogSnapshot {
         }
         let speaking = |table: &&Table| {
             let called = table.family.callable.objects();
-            let mut bodies = called.iter().flat_map(|known| &known.statements).map(String::as_str);
-            called.iter().any(|known| known.id == changed.id || known.objects.contains(&changed.id))
+            let mut bodies = called.iter().flat_map(|function| &function.statements).map(String::as_str);
+            called.iter().any(|function| function.id == changed.id || function.objects.contains(&changed.id))
                 || bodies.any(|text| may_call(text, &directory::words(text), changed))
         };
         let speaking: Vec<Table> = self.tables.values().filter(speaking).cloned().collect();
@@ -500,7 +500,7 @@ impl CatalogSnapshot {
     pub fn named(&self, kind: ObjectKind, schema: &str, name: &str) -> Option<&Object> {
         self.candidates(name)
             .filter_map(|id| self.object(id))
-            .find(|known| known.kind == kind && known.name == name && known.schema == schema)
+            .find(|candidate| candidate.kind == kind && candidate.name == name && candidate.schema == schema)
     }
     /// Looks up a view by name, on the search path if `schema` is `None`.
     pub fn view(&self, schema: Option<&str>, name: &str) -> Option<&Object> {
@@ -519,12 +519,14 @@ impl CatalogSnapshot {
     }
     /// Returns true if the table or one of its partitioned ancestors has a trigger.
     pub fn has_triggers(&self, table: u32) -> bool {
-        let fires = |id: u32| self.users_of(id).any(|known| known.kind == ObjectKind::Trigger && known.goes_with(id));
+        let fires = |id: u32| {
+            self.users_of(id).any(|dependent| dependent.kind == ObjectKind::Trigger && dependent.goes_with(id))
+        };
         std::iter::successors(Some(table), |id| self.partitioned(*id).map(|table| table.id)).any(fires)
     }
     /// Returns true if the table has a rewrite rule.
     pub fn has_rules(&self, table: u32) -> bool {
-        self.users_of(table).any(|known| known.kind == ObjectKind::Rule && known.goes_with(table))
+        self.users_of(table).any(|dependent| dependent.kind == ObjectKind::Rule && dependent.goes_with(table))
     }
     /// Returns the ids of the type with this oid and of all user-defined types that it is built from. A row type has
     /// its table's id. Empty for a built-in type.
@@ -533,7 +535,7 @@ impl CatalogSnapshot {
         while let Some(id) = next.pop() {
             let columns = self.by_id(id).filter(|_| parts.insert(id)).into_iter().flat_map(|table| &table.columns);
             next.extend(columns.filter_map(|column| pg::oids::definer_of_type(column.column_type.pg_type.oid())));
-            let part = self.object(id).filter(|known| known.kind == ObjectKind::Type && parts.insert(id));
+            let part = self.object(id).filter(|object| object.kind == ObjectKind::Type && parts.insert(id));
             next.extend(part.iter().flat_map(|part| part.objects.iter().chain(&part.tables)));
         }
         parts
@@ -566,7 +568,7 @@ impl CatalogSnapshot {
             let is_refused = |table: &Table| {
                 [Operation::Update, Operation::Delete]
                     .into_iter()
-                    .any(|own| self.check_replica_identity(table, own).is_err())
+                    .any(|operation| self.check_replica_identity(table, operation).is_err())
             };
             if self.computes_rows(id) || self.by_id(id).is_some_and(is_refused) {
                 return true;
@@ -597,23 +599,24 @@ impl CatalogSnapshot {
     /// A valid catalog has at most one.
     pub(crate) fn relations_named(&self, schema: &str, name: &str) -> impl Iterator<Item = u32> {
         self.candidates(name).filter(move |id| {
-            self.by_id(*id).is_some_and(|table| table.schema == schema && table.relation_names().any(|own| own == name))
-                || self.sequence(*id).is_some_and(|known| known.schema == schema && known.name == name)
-                || self
-                    .object(*id)
-                    .is_some_and(|known| known.kind == ObjectKind::View && known.schema == schema && known.name == name)
+            self.by_id(*id).is_some_and(|table| {
+                table.schema == schema && table.relation_names().any(|relation_name| relation_name == name)
+            }) || self.sequence(*id).is_some_and(|sequence| sequence.schema == schema && sequence.name == name)
+                || self.object(*id).is_some_and(|object| {
+                    object.kind == ObjectKind::View && object.schema == schema && object.name == name
+                })
         })
     }
 
     /// Generates a name as PostgreSQL does: `table_column_label`, with a number appended if that name is in use.
     /// `taken` lists further names to avoid.
-    pub fn free_name(&self, schema: &str, parts: [&str; 2], label: &str, taken: &[String]) -> String {
+    pub fn free_name(&self, schema: &str, parts: [&str; 2], label: &str, taken_names: &[String]) -> String {
         let has_key = |name: &str| {
             let mut tables = self.candidates(name).filter_map(|id| self.by_id(id));
             tables.any(|table| table.schema == schema && table.foreign_keys.iter().any(|key| key.name == name))
-                || self.partition_constraints_named(name).iter().any(|own| own.child.schema == schema)
+                || self.partition_constraints_named(name).iter().any(|constraint| constraint.child.schema == schema)
         };
-        let free = |name: &String| !self.has_relation(schema, name) && !has_key(name) && !taken.contains(name);
+        let free = |name: &String| !self.has_relation(schema, name) && !has_key(name) && !taken_names.contains(name);
         let name = |number: usize| {
             let suffix = if number == 0 { label.to_owned() } else { format!("{label}{number}") };
             object_name(parts, &suffix)
@@ -685,7 +688,7 @@ impl CatalogSnapshot {
     }
     /// Returns true if the table was created after `ts`, or its set of partitions or children changed after `ts`.
     pub fn is_created_since(&self, table: u32, ts: Timestamp) -> bool {
-        self.made_by.get(&table).is_some_and(|made| *made > ts.max(self.known_from))
+        self.made_by.get(&table).is_some_and(|created_ts| *created_ts > ts.max(self.known_from))
     }
     /// Whether a table was truncated, loaded in bulk or rewritten after `ts`.
     pub fn is_replaced_since(&self, table: u32, ts: Timestamp) -> bool {
@@ -707,8 +710,8 @@ impl CatalogSnapshot {
     /// Returns true if the rows of `tables` can be read at `ts` with their current descriptors. Always false if this
     /// SQL node first loaded the catalog after `ts`, because it cannot know of earlier changes.
     pub fn same_since(&self, tables: &[(u32, Mode)], ts: Timestamp) -> bool {
-        let made = |table: &u32| self.made_by.get(table).is_none_or(|made| *made <= ts);
-        self.known_from <= ts && tables.iter().all(|(table, _)| made(table) && self.usable_from(*table) <= ts)
+        let existed = |table: &u32| self.made_by.get(table).is_none_or(|created_ts| *created_ts <= ts);
+        self.known_from <= ts && tables.iter().all(|(table, _)| existed(table) && self.usable_from(*table) <= ts)
     }
 }
 
@@ -735,16 +738,17 @@ impl Change {
         }
         // Look for a readable index that the old descriptor lacks entirely. Indexes that are still being built or
         // dropped are ignored, because the DDL on them waits for older transactions to end.
-        let indexes_kept =
-            new.stored_indexes().all(|(id, public)| !public || old.stored_indexes().any(|(known, _)| known == id));
+        let indexes_kept = new
+            .stored_indexes()
+            .all(|(id, public)| !public || old.stored_indexes().any(|(index_id, _)| index_id == id));
         let keys = |table: &TableDescriptor| {
             let validated = |key: &ForeignKeyDescriptor| ForeignKeyDescriptor { validated: true, ..key.clone() };
             table.foreign_keys.iter().map(validated).collect::<Vec<_>>()
         };
-        let kept = indexes_kept
+        let is_unchanged = indexes_kept
             && old.checks.iter().map(|check| &check.expr).eq(new.checks.iter().map(|check| &check.expr))
             && old.family.referrers == new.family.referrers;
-        if kept && keys(old) == keys(new) { Change::Nothing } else { Change::Writes }
+        if is_unchanged && keys(old) == keys(new) { Change::Nothing } else { Change::Writes }
     }
 
     /// Returns true if this schema change makes it impossible to continue a transaction that uses the table in the lock

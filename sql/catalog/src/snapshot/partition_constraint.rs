@@ -37,15 +37,19 @@ impl CatalogSnapshot {
     /// Returns the partition constraint with this oid.
     pub fn partition_constraint_with(&self, oid: u32) -> Option<PartitionConstraint<'_>> {
         let id = pg::oids::id_of(oid)?;
-        let partition = self.table_with(oid).filter(|table| table.partition_constraints().any(|own| own.1 == id))?;
-        self.partition_constraints(partition).into_iter().find(|own| own.id == id)
+        let partition =
+            self.table_with(oid).filter(|table| table.partition_constraints().any(|constraint| constraint.1 == id))?;
+        self.partition_constraints(partition).into_iter().find(|constraint| constraint.id == id)
     }
 
     /// Returns the partition constraints with this name, of any table.
     pub fn partition_constraints_named(&self, name: &str) -> Vec<PartitionConstraint<'_>> {
         let tables = self.candidates(name).filter_map(|id| self.by_id(id));
-        let partitions = tables.filter(|table| table.partition_constraints().any(|own| own.2 == name));
-        partitions.flat_map(|table| self.partition_constraints(table)).filter(|own| own.name == name).collect()
+        let partitions = tables.filter(|table| table.partition_constraints().any(|constraint| constraint.2 == name));
+        partitions
+            .flat_map(|table| self.partition_constraints(table))
+            .filter(|constraint| constraint.name == name)
+            .collect()
     }
 
     /// Like [`Self::key_within`], and gives the foreign key the name of its constraint for `holder`.

@@ -67,7 +67,7 @@ impl TableDescriptor {
     /// Sets a placement parameter of the table, or resets it if `value` is `None`. Returns `false` if `name` is not a
     /// placement parameter. Fails with 22023 for an invalid value.
     pub fn set_placement(&mut self, name: &str, value: Option<&str>) -> SqlResult<bool> {
-        let Some((part, _)) = (0..).zip(PARAMETERS).find(|(_, known)| *known == name) else { return Ok(false) };
+        let Some((part, _)) = (0..).zip(PARAMETERS).find(|(_, candidate)| *candidate == name) else { return Ok(false) };
         self.annotate(AnnotationKind::Placement, part, value.map(|value| canonical(name, value)).transpose()?);
         Ok(true)
     }

@@ -29,7 +29,7 @@ pub fn tables_using(catalog: &CatalogSnapshot, id: u32) -> impl Iterator<Item = 
         is_typed
             || method.is_some_and(|method| table.expression_indexes.iter().any(|index| index.method() == method))
             || table.family.of_type().and_then(object_of) == Some(id)
-            || table.collation_ids().any(|own| own == id)
+            || table.collation_ids().any(|collation_id| collation_id == id)
             || table.family.callable.named().contains(&id)
             || texts.any(|text| names.iter().any(|name| text.contains(name)))
     })

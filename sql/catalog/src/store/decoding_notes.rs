@@ -151,8 +151,8 @@ impl Note {
             Note::Message(message) => NoteRecord { message: Some(message), ..empty },
             Note::Definitions(Definitions { dropped, objects, tables }) => NoteRecord {
                 dropped,
-                objects: objects.iter().map(|own| object::encode(own)).collect(),
-                tables: tables.iter().map(|own| record::encode(own)).collect(),
+                objects: objects.iter().map(|object| object::encode(object)).collect(),
+                tables: tables.iter().map(|table| record::encode(table)).collect(),
                 ..empty
             },
         })
@@ -167,8 +167,8 @@ impl Note {
             NoteRecord { message: Some(message), .. } => Note::Message(message),
             NoteRecord { dropped, objects, tables, .. } => Note::Definitions(Definitions {
                 dropped,
-                objects: objects.iter().map(|own| object::decode(own)).collect::<SqlResult<_>>()?,
-                tables: tables.iter().map(|own| record::decode(own)).collect::<SqlResult<_>>()?,
+                objects: objects.iter().map(|object| object::decode(object)).collect::<SqlResult<_>>()?,
+                tables: tables.iter().map(|table| record::decode(table)).collect::<SqlResult<_>>()?,
             }),
         })
     }

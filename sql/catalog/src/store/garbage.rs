@@ -57,8 +57,8 @@ impl Garbage {
         catalog.tables().any(|table| match self {
             Garbage::Storage(storage_id) => table.storage_id == storage_id,
             Garbage::Index(storage_id, index) => {
-                let mut ids = table.indexes.iter().map(|known| known.id);
-                let mut on_expressions = table.expression_indexes.iter().map(|known| known.id);
+                let mut ids = table.indexes.iter().map(|index| index.id);
+                let mut on_expressions = table.expression_indexes.iter().map(|index| index.id);
                 table.storage_id == storage_id && (ids.any(|id| id == index) || on_expressions.any(|id| id == index))
             }
         })

@@ -30,7 +30,7 @@ impl IdAllocator {
     /// Allocates `count` consecutive, cluster-wide unique ids above `highest`, and returns the first.
     pub async fn take(&self, client: &Client, count: u32, highest: u32) -> SqlResult<u32> {
         loop {
-            let wanted = {
+            let refill_count = {
                 let mut reserve = self.0.lock();
                 let first = reserve.left.start;
                 if first > highest && reserve.left.len() >= count as usize {
@@ -39,13 +39,13 @@ impl IdAllocator {
                 }
                 count + (reserve.used / AHEAD_DIVISOR).min(MAX_AHEAD)
             };
-            let first = store::allocate_ids(client, wanted).await?;
+            let first = store::allocate_ids(client, refill_count).await?;
             let mut reserve = self.0.lock();
             if reserve.left.end != first || reserve.left.start <= highest {
-                *reserve = ReservedIds { left: first + count..first + wanted, used: 0 };
+                *reserve = ReservedIds { left: first + count..first + refill_count, used: 0 };
                 return Ok(first);
             }
-            reserve.left.end += wanted;
+            reserve.left.end += refill_count;
         }
     }
 }

@@ -75,7 +75,7 @@ pub fn catalog_of<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> SqlRe
     let mut records = Vec::new();
     for (key, value) in rows {
         let table = split_prefix(key).filter(|(keyspace, ..)| *keyspace == SQL_KEYSPACE).map(|(_, table, ..)| table);
-        if let Some(rank) = RECORD_TABLES.iter().position(|known| Some(*known) == table) {
+        if let Some(rank) = RECORD_TABLES.iter().position(|candidate| Some(*candidate) == table) {
             let stored = RecordWrite { key: Bytes::copy_from_slice(key), value: Some(Bytes::copy_from_slice(value)) };
             records.push((rank, stored.decode()?));
         }
@@ -135,24 +135,24 @@ pub(crate) struct Update {
 
 impl Update {
     /// Reads the update from version `known` to the version that `txn` sees. Version 0 is the empty catalog.
-    pub(crate) async fn read(txn: &Txn, known: u64) -> SqlResult<Self> {
-        let mut entries = txn.get_many(&[store::version_key(), slot(known + 1)]).await?;
+    pub(crate) async fn read(txn: &Txn, known_version: u64) -> SqlResult<Self> {
+        let mut entries = txn.get_many(&[store::version_key(), slot(known_version + 1)]).await?;
         let version = store::version_of(entries.remove(0))?;
-        if known == 0 || version > known + SLOTS {
+        if known_version == 0 || version > known_version + SLOTS {
             return Self::whole(txn, version).await;
         }
-        if version > known + 1 {
-            entries.extend(txn.get_many(&Vec::from_iter((known + 2..=version).map(slot))).await?);
+        if version > known_version + 1 {
+            entries.extend(txn.get_many(&Vec::from_iter((known_version + 2..=version).map(slot))).await?);
         }
         let mut written = Vec::new();
-        for (wanted, bytes) in (known + 1..=version).zip(entries) {
+        for (entry_version, bytes) in (known_version + 1..=version).zip(entries) {
             match bytes.map(|bytes| record::record_of::<Entry>(&bytes)).transpose()? {
-                Some(entry) if entry.version == wanted => written.extend(entry.written),
+                Some(entry) if entry.version == entry_version => written.extend(entry.written),
                 _ => return Self::whole(txn, version).await,
             }
         }
         let records = written.iter().map(RecordWrite::decode).collect::<SqlResult<_>>()?;
-        Ok(Update { version: version.max(known), records, is_whole: false })
+        Ok(Update { version: version.max(known_version), records, is_whole: false })
     }
 
     /// Decodes a journal entry into the update from the previous version to the entry's version.
@@ -176,8 +176,8 @@ impl Update {
     }
 
     /// The catalog of all databases after the update.
-    pub(crate) fn applied_to(&self, known: &CatalogSnapshot) -> CatalogSnapshot {
-        let mut catalog = if self.is_whole { CatalogSnapshot::default() } else { known.clone() };
+    pub(crate) fn applied_to(&self, known_catalog: &CatalogSnapshot) -> CatalogSnapshot {
+        let mut catalog = if self.is_whole { CatalogSnapshot::default() } else { known_catalog.clone() };
         catalog.version = self.version;
         self.records.iter().for_each(|record| catalog.apply(record.clone()));
         catalog
@@ -185,12 +185,12 @@ impl Update {
 
     /// Returns the ids of the tables that this update may create, change or drop when it is applied to the catalog
     /// `known`.
-    pub(crate) fn touched(&self, known: &CatalogSnapshot) -> Vec<u32> {
+    pub(crate) fn touched(&self, catalog: &CatalogSnapshot) -> Vec<u32> {
         let ids = self.records.iter().filter_map(|record| match record {
             Record::Table(table) => Some(table.id),
             Record::Dropped(id) => Some(*id),
             _ => None,
         });
-        ids.chain(known.tables().take_while(|_| self.is_whole).map(|table| table.id)).collect()
+        ids.chain(catalog.tables().take_while(|_| self.is_whole).map(|table| table.id)).collect()
     }
 }

@@ -122,13 +122,13 @@ pub fn name_key(database: u32, schema: &str, name: &str) -> Bytes {
 }
 
 /// Builds the error for a corrupt catalog (XX001).
-pub fn corrupt(what: &str) -> SqlError {
-    SqlError::new(SqlState::DATA_CORRUPTED, format!("the system catalog is damaged: {what}"))
+pub fn corrupt(description: &str) -> SqlError {
+    SqlError::new(SqlState::DATA_CORRUPTED, format!("the system catalog is damaged: {description}"))
 }
 
 /// Converts the bytes of a stored number to an array. Fails with XX001, naming `what`, if their length is not `N`.
-pub fn number<const N: usize>(bytes: &[u8], what: &str) -> SqlResult<[u8; N]> {
-    bytes.try_into().map_err(|_| corrupt(what))
+pub fn number<const N: usize>(bytes: &[u8], description: &str) -> SqlResult<[u8; N]> {
+    bytes.try_into().map_err(|_| corrupt(description))
 }
 
 /// A table's descriptor as `txn` sees it.
@@ -232,8 +232,8 @@ pub async fn load(txn: &Txn) -> SqlResult<CatalogSnapshot> {
 
 /// Returns the catalog that `txn` sees. Starts from `known`, an older catalog of all databases, and applies the changes
 /// made since then.
-pub async fn catch_up(txn: &Txn, known: &CatalogSnapshot) -> SqlResult<CatalogSnapshot> {
-    Ok(Update::read(txn, known.version).await?.applied_to(known))
+pub async fn catch_up(txn: &Txn, catalog: &CatalogSnapshot) -> SqlResult<CatalogSnapshot> {
+    Ok(Update::read(txn, catalog.version).await?.applied_to(catalog))
 }
 
 /// Loads the catalog at a historical timestamp. It is empty if the cluster had no catalog yet.
@@ -268,16 +268,17 @@ pub(crate) fn version_of(stored: Option<Bytes>) -> SqlResult<u64> {
 pub async fn write(
     (client, txn): (&Client, &Txn),
     owner: u64,
-    known: &CatalogSnapshot,
+    known_catalog: &CatalogSnapshot,
     changes: &CatalogChanges,
     locks: Option<(SessionId, Vec<u32>)>,
 ) -> SqlResult<Version> {
     let (mut changes, (session, tables)) = (changes.clone(), locks.unwrap_or_default());
     let records = tables.iter().map(|table| holders_key(*table));
     let mut others = Vec::from_iter(written(&changes).into_iter().map(|row| row.key));
-    others.push(journal::slot(known.version + 1));
+    others.push(journal::slot(known_catalog.version + 1));
     others.extend(garbage::note_keys(&changes));
-    let is_statistics = |id: &&u32| known.object(**id).is_some_and(|object| object.kind == pg::ObjectKind::Statistics);
+    let is_statistics =
+        |id: &&u32| known_catalog.object(**id).is_some_and(|object| object.kind == pg::ObjectKind::Statistics);
     let statistics = changes.dropped_objects.iter().filter(is_statistics);
     let mut statistics = Vec::from_iter(statistics.map(|id| statistics_key(OBJECT_STATISTICS, *id)));
     let partitioned = changes.dropped.iter().filter(|table| table.family.partitioned_by.is_some());
@@ -291,11 +292,11 @@ pub async fn write(
         holders.retain(|holder| holder.session != session);
         table_locks::put(txn, table, &holders)?;
     }
-    if newest == known.version {
-        changes.rebase(known);
-        changes.check(known)?;
+    if newest == known_catalog.version {
+        changes.rebase(known_catalog);
+        changes.check(known_catalog)?;
     } else {
-        let catalog = catch_up(&client.begin().await?, known).await?;
+        let catalog = catch_up(&client.begin().await?, known_catalog).await?;
         if catalog.version != newest {
             return Err(SqlError::serialization("Another session changed the schema since the transaction began."));
         }
@@ -342,14 +343,14 @@ async fn locked(txn: &Txn, keys: Vec<Bytes>) -> SqlResult<Vec<Option<Bytes>>> {
 
 /// Reads a sequence's stored descriptor, and returns it unless the caller's descriptor `known` is newer. Fails with
 /// 42P01 if the sequence was dropped.
-async fn newest(txn: &Txn, known: &Sequence) -> SqlResult<Sequence> {
-    match txn.get(&id_key(SEQUENCES, known.id)).await? {
+async fn newest(txn: &Txn, sequence: &Sequence) -> SqlResult<Sequence> {
+    match txn.get(&id_key(SEQUENCES, sequence.id)).await? {
         Some(bytes) => {
             let stored = record::decode_sequence(&bytes)?;
-            Ok(if known.version > stored.version { Sequence::clone(known) } else { stored })
+            Ok(if sequence.version > stored.version { Sequence::clone(sequence) } else { stored })
         }
-        None if !known.published => Ok(Sequence::clone(known)),
-        None => Err(SqlError::undefined_table(&known.name)),
+        None if !sequence.published => Ok(Sequence::clone(sequence)),
+        None => Err(SqlError::undefined_table(&sequence.name)),
     }
 }
 
@@ -415,30 +416,39 @@ fn put_value(txn: &Txn, sequence: &Sequence, value: Value) -> SqlResult<()> {
 
 /// Reserves between 1 and `wanted` values of a sequence. The reservation is never rolled back. Fails with 2200H if the
 /// sequence has reached its limit.
-pub async fn reserve(client: &Client, sequence: &Sequence, wanted: u64) -> SqlResult<Block> {
-    reserve_with_spare(client, sequence, wanted, 0).await
+pub async fn reserve(client: &Client, sequence: &Sequence, count: u64) -> SqlResult<Block> {
+    reserve_with_spare(client, sequence, count, 0).await
 }
 
 /// Reserves up to `wanted` values of a sequence, like `reserve`.
 ///
 /// Whenever this updates the stored sequence, it reserves `spare` more values and leaves them with the region's Raft
 /// leader. Later calls from any node take those values without a transaction.
-pub async fn reserve_with_spare(client: &Client, known: &Sequence, wanted: u64, spare: u64) -> SqlResult<Block> {
-    let wanted = wanted.max(1);
+pub async fn reserve_with_spare(
+    client: &Client,
+    known_sequence: &Sequence,
+    count: u64,
+    spare: u64,
+) -> SqlResult<Block> {
+    let count = count.max(1);
     for _ in 0..COUNTER_ATTEMPTS {
-        let tickets = take_tickets(client, known, wanted).await?;
+        let tickets = take_tickets(client, known_sequence, count).await?;
         if tickets.left > 0 {
-            return Ok(known.advance(value_before(&tickets, known)?, wanted.min(tickets.left))?.0);
+            return Ok(known_sequence.advance(value_before(&tickets, known_sequence)?, count.min(tickets.left))?.0);
         }
         let txn = client.begin().await?;
-        let sequence = newest(&txn, known).await?;
-        let spare = if (sequence.value_id, &sequence.options) == (known.value_id, &known.options) { spare } else { 0 };
-        let (block, value) = sequence.advance(sequence_value(&txn, &sequence).await?, wanted + spare)?;
+        let sequence = newest(&txn, known_sequence).await?;
+        let spare = if (sequence.value_id, &sequence.options) == (known_sequence.value_id, &known_sequence.options) {
+            spare
+        } else {
+            0
+        };
+        let (block, value) = sequence.advance(sequence_value(&txn, &sequence).await?, count + spare)?;
         put_value(&txn, &sequence, value)?;
         match commit(&txn).await {
-            Ok(commit_ts) if block.count > wanted => {
-                client.deposit_tickets(tickets, commit_ts, block.count - wanted).await?;
-                return Ok(Block { count: wanted, ..block });
+            Ok(commit_ts) if block.count > count => {
+                client.deposit_tickets(tickets, commit_ts, block.count - count).await?;
+                return Ok(Block { count, ..block });
             }
             Ok(_) => return Ok(block),
             // Retry after an unknown commit outcome too. If that commit succeeded, the sequence just gets a gap.

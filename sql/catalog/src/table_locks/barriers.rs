@@ -35,10 +35,10 @@ impl Barriers {
     pub fn set(&self, table: u32, holder: Holder) {
         let mut tables = self.tables.lock();
         let holders = tables.entry(table).or_default();
-        let known = holders.iter().position(|known| known.session == holder.session);
-        let is_late = known.is_some_and(|at| holders[at].turn > holder.turn);
+        let known_holders = holders.iter().position(|candidate| candidate.session == holder.session);
+        let is_late = known_holders.is_some_and(|at| holders[at].turn > holder.turn);
         if !is_late {
-            if let Some(at) = known {
+            if let Some(at) = known_holders {
                 holders.swap_remove(at);
             }
             if !holder.modes.is_empty() {
@@ -84,13 +84,13 @@ impl Barriers {
     ///
     /// `held` is the set of modes that `session` already holds on the table. Locks that conflict with `held` are
     /// ignored: they are themselves waiting for `session`, so waiting for them would deadlock.
-    pub fn stop(&self, table: u32, mode: Mode, held: Modes, session: SessionId) -> bool {
+    pub fn stop(&self, table: u32, mode: Mode, held_modes: Modes, session: SessionId) -> bool {
         if self.are_none() {
             return false;
         }
         let tables = self.tables.lock();
         let others = tables.get(&table).into_iter().flatten().filter(|holder| holder.session != session);
-        others.into_iter().any(|holder| holder.modes.exclude(mode) && !holder.modes.exclude_any(held))
+        others.into_iter().any(|holder| holder.modes.exclude(mode) && !holder.modes.exclude_any(held_modes))
     }
 
     /// Returns a future that completes at the next change of a table lock in this node's local copy.
@@ -146,7 +146,7 @@ mod tests {
     fn a_barrier_stops_others_who_have_nothing_against_it() {
         let barriers = Barriers::default();
         let me = SessionId { gateway: 1, pid: 9 };
-        let stop = |mode, held: &[Mode]| barriers.stop(100, mode, Modes::of(held.iter().copied()), me);
+        let stop = |mode, held_modes: &[Mode]| barriers.stop(100, mode, Modes::of(held_modes.iter().copied()), me);
         assert!(!stop(Mode::RowExclusive, &[]));
         barriers.set(100, holder(1, 5, &[Mode::Share]));
         assert!(stop(Mode::RowExclusive, &[]) && stop(Mode::RowExclusive, &[Mode::AccessShare]));

@@ -128,7 +128,7 @@ impl Modes {
     /// Returns true if some lock mode in this set is at least as strong as `mode`: it conflicts with everything that
     /// `mode` conflicts with.
     pub fn cover(self, mode: Mode) -> bool {
-        self.iter().any(|held| mode.excludes().0 & !held.excludes().0 == 0)
+        self.iter().any(|held_mode| mode.excludes().0 & !held_mode.excludes().0 == 0)
     }
 }
 
@@ -155,7 +155,7 @@ mod tests {
 
     #[test]
     fn a_mode_covers_what_excludes_less() {
-        let covers = |held, mode| Modes::of([held]).cover(mode);
+        let covers = |held_mode, mode| Modes::of([held_mode]).cover(mode);
         for mode in Mode::ALL {
             assert!(covers(mode, mode) && covers(AccessExclusive, mode));
         }

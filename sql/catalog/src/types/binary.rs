@@ -113,8 +113,8 @@ pub fn send(datum: &Datum, column_type: ColumnType, settings: &FormatSettings, o
         Datum::Float4(v) => out.put_f32(*v),
         Datum::Float8(v) => out.put_f64(*v),
         Datum::Numeric(v) => send_numeric(v, out),
-        shown if column_type.pg_type.is_shown() && shown.as_shown().is_some() => {
-            out.put_slice(shown.as_shown().map_or(&[], |(binary, _)| binary));
+        shown_datum if column_type.pg_type.is_shown() && shown_datum.as_shown().is_some() => {
+            out.put_slice(shown_datum.as_shown().map_or(&[], |(binary, _)| binary));
         }
         Datum::Bytea(v) | Datum::Other(v) => out.put_slice(v),
         Datum::Date(v @ (i32::MAX | i32::MIN)) => out.put_i32(*v),

@@ -112,8 +112,8 @@ pub fn end_transaction() {
 /// Calls `read` with the set of user-defined types that the current session sees.
 pub(crate) fn read_visible<T>(read: impl FnOnce(&Version) -> T) -> Option<T> {
     let found = SESSION.try_with(|session| {
-        let (own, committed) = (session.uncommitted.load(), session.database.committed.load());
-        own.as_deref().or(committed.as_deref()).map(read)
+        let (uncommitted, committed) = (session.uncommitted.load(), session.database.committed.load());
+        uncommitted.as_deref().or(committed.as_deref()).map(read)
     });
     found.ok().flatten()
 }

@@ -267,14 +267,14 @@ impl PgType {
     pub fn row(self) -> &'static TypeRow {
         match self {
             PgType::Other(oid) => OTHERS.get(&oid).or_else(|| cache::row(oid)).unwrap_or(&UNDEFINED),
-            known => TYPES.iter().find(|row| row.pg_type == known).unwrap_or(&UNDEFINED),
+            builtin => TYPES.iter().find(|row| row.pg_type == builtin).unwrap_or(&UNDEFINED),
         }
     }
     /// Returns the type's oid in `pg_type`.
     pub fn oid(self) -> u32 {
         match self {
             PgType::Other(oid) => oid,
-            known => known.row().oid,
+            builtin => builtin.row().oid,
         }
     }
     /// The name `format_type` shows, e.g. `character varying`.
@@ -286,9 +286,9 @@ impl PgType {
         if oid == 0 {
             return Some(PgType::Unknown);
         }
-        let known = TYPES.iter().find(|row| row.oid == oid).or_else(|| OTHERS.get(&oid));
+        let type_row = TYPES.iter().find(|row| row.oid == oid).or_else(|| OTHERS.get(&oid));
         let is_defined = || pg::oids::object_of(oid).is_some() || pg::types::is_stored_row_type(oid);
-        known.map(|row| row.pg_type).or_else(|| is_defined().then_some(PgType::Other(oid)))
+        type_row.map(|row| row.pg_type).or_else(|| is_defined().then_some(PgType::Other(oid)))
     }
     /// Like [`PgType::from_oid`], for the type of a stored column. It may be a table's row type that is not loaded yet.
     pub fn of_column(oid: u32) -> Option<PgType> {
@@ -319,7 +319,7 @@ impl PgType {
     pub fn is_array(self) -> bool {
         match self {
             PgType::Other(_) => self.row().category == 'A',
-            known => known >= PgType::BoolArray,
+            builtin => builtin >= PgType::BoolArray,
         }
     }
     /// Returns true if the type's values are UTF-8 text.
@@ -573,10 +573,18 @@ mod tests {
     fn types_are_postgresqls() {
         let jsonb = PgType::from_oid(pg::oid::JSONB).unwrap();
         assert_eq!((jsonb.sql_name(), jsonb.array().map(PgType::sql_name)), ("jsonb", Some("jsonb[]")));
-        for known in &TYPES {
-            let row = pg::types::row(known.oid).unwrap();
-            assert_eq!((known.name, known.array_oid, known.len), (row.name, row.array, row.len), "{}", known.name);
-            assert_eq!((known.category, known.sql_name), (char::from(row.category), &*pg::types::shown(known.oid)));
+        for type_row in &TYPES {
+            let row = pg::types::row(type_row.oid).unwrap();
+            assert_eq!(
+                (type_row.name, type_row.array_oid, type_row.len),
+                (row.name, row.array, row.len),
+                "{}",
+                type_row.name
+            );
+            assert_eq!(
+                (type_row.category, type_row.sql_name),
+                (char::from(row.category), &*pg::types::shown(type_row.oid))
+            );
         }
     }
 

@@ -72,9 +72,9 @@ pub fn format(bytes: &Bytes, pg_type: PgType, settings: &FormatSettings, out: &m
         return out.push_str(text);
     }
     let session_snapshot = session_snapshot(settings);
-    let shown = values::opaque_value(bytes, pg_type)
+    let text = values::opaque_value(bytes, pg_type)
         .and_then(|value| Ok(pg::io::output(pg_type.oid(), &value, &session_snapshot)?));
-    match shown {
+    match text {
         Ok(text) => out.push_str(&text.unwrap_or_default()),
         Err(_) => out.push_str(&String::from_utf8_lossy(bytes)),
     }
@@ -83,10 +83,10 @@ pub fn format(bytes: &Bytes, pg_type: PgType, settings: &FormatSettings, out: &m
 /// Appends the text form of a datum that has its own `Datum` variant, using its type's output function.
 pub fn output(datum: &Datum, column_type: ColumnType, settings: &FormatSettings, out: &mut String) {
     let oid = column_type.pg_type.oid();
-    let shown = values::value(datum, column_type)
+    let text = values::value(datum, column_type)
         .and_then(|value| Ok(pg::io::output(oid, &value, &session_snapshot(settings))?));
-    debug_assert!(shown.is_ok());
-    out.push_str(&shown.ok().flatten().unwrap_or_default());
+    debug_assert!(text.is_ok());
+    out.push_str(&text.ok().flatten().unwrap_or_default());
 }
 
 /// Coerces a value to the type modifier of `to`, a type without its own `Datum` variant. Formats the value as text, and

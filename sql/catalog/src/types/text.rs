@@ -33,10 +33,10 @@ pub fn parse(text: &Bytes, column_type: ColumnType, settings: &FormatSettings) -
 /// Converts `bytes` to text. Fails with 22021 if they are not valid UTF-8 or contain a NUL.
 pub fn checked_text(bytes: &Bytes) -> SqlResult<Text> {
     let refuse = |at: usize, len: usize| {
-        let shown: Vec<String> = bytes[at..(at + len).min(bytes.len())].iter().map(|b| format!("0x{b:02x}")).collect();
+        let texts: Vec<String> = bytes[at..(at + len).min(bytes.len())].iter().map(|b| format!("0x{b:02x}")).collect();
         SqlError::new(
             SqlState::CHARACTER_NOT_IN_REPERTOIRE,
-            format!("invalid byte sequence for encoding \"UTF8\": {}", shown.join(" ")),
+            format!("invalid byte sequence for encoding \"UTF8\": {}", texts.join(" ")),
         )
     };
     let text = Text::from_utf8(bytes.clone()).map_err(|e| refuse(e.valid_up_to(), e.error_len().unwrap_or(4)))?;
@@ -115,12 +115,12 @@ pub fn format(datum: &Datum, column_type: ColumnType, settings: &FormatSettings,
 /// Returns a value's text without insignificant padding: the trailing blanks of a `character`, or the trailing
 /// fractional zeros of a `numeric`.
 pub fn without_padding(datum: &Datum, pg_type: PgType) -> String {
-    let mut shown = String::new();
-    format(datum, pg_type.plain(), &FormatSettings::default(), &mut shown);
+    let mut text = String::new();
+    format(datum, pg_type.plain(), &FormatSettings::default(), &mut text);
     match pg_type.below_domains() {
-        PgType::Bpchar => shown.trim_end_matches(' ').to_owned(),
-        PgType::Numeric if shown.contains('.') => shown.trim_end_matches('0').trim_end_matches('.').to_owned(),
-        _ => shown,
+        PgType::Bpchar => text.trim_end_matches(' ').to_owned(),
+        PgType::Numeric if text.contains('.') => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
+        _ => text,
     }
 }
 
@@ -138,8 +138,8 @@ fn format_long(datum: &Datum, column_type: ColumnType, settings: &FormatSettings
                 out.extend(std::iter::repeat_n(' ', missing));
             }
         }
-        shown if column_type.pg_type.is_shown() && shown.as_shown().is_some() => {
-            out.push_str(shown.as_shown().map_or("", |(_, text)| text));
+        shown_datum if column_type.pg_type.is_shown() && shown_datum.as_shown().is_some() => {
+            out.push_str(shown_datum.as_shown().map_or("", |(_, text)| text));
         }
         // A value read from an Arrow column arrives as `Datum::Bytea` even if its SQL type is not `bytea`.
         Datum::Bytea(v) | Datum::Other(v) if column_type.is_opaque() => {

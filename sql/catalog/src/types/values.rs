@@ -191,9 +191,9 @@ mod tests {
             let parsed = text::parse(&Bytes::copy_from_slice(text.as_bytes()), column_type, &settings);
             let parsed = parsed.unwrap_or_else(|_| opaque::parse(&Text::from(text), column_type, &settings).unwrap());
             let back = datum(value(&parsed, column_type).unwrap(), column_type).unwrap();
-            let mut shown = String::new();
-            text::format(&back, column_type, &settings, &mut shown);
-            assert_eq!(shown, text);
+            let mut shown_text = String::new();
+            text::format(&back, column_type, &settings, &mut shown_text);
+            assert_eq!(shown_text, text);
         }
     }
 }

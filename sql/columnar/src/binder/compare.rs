@@ -17,7 +17,7 @@ use super::{
 
 /// Returns the Arrow operator for a built-in comparison function, if there is one.
 pub(super) fn operator(function: u32) -> Option<Operator> {
-    tree::function(function).filter(|known| !known.asks)?;
+    tree::function(function).filter(|candidate| !candidate.asks)?;
     Some(match tree::operator(function)? {
         "=" => Operator::Eq,
         "<>" => Operator::NotEq,

@@ -107,8 +107,8 @@ pub(super) fn unified(mut branches: Vec<ArrowEncoding>, oid: u32) -> SqlResult<(
     let mut forms = branches.iter().filter(|branch| !branch.is_null()).map(|branch| branch.form);
     let first = forms.next().unwrap_or(plain);
     let form = match first.precision_scale() {
-        Some((_, scale)) => forms.try_fold(first, |known, other| {
-            let (precision, _) = known.precision_scale()?;
+        Some((_, scale)) => forms.try_fold(first, |merged, other| {
+            let (precision, _) = merged.precision_scale()?;
             let (wider, _) = other.precision_scale().filter(|(_, other)| *other == scale)?;
             Some(fixed(precision.max(wider), scale))
         }),

@@ -72,7 +72,11 @@ impl Binder<'_> {
     /// If a lower plan node has already computed `expr`, returns the column that holds the result.
     pub(super) fn done(&self, expr: &Expr) -> Option<ArrowEncoding> {
         let level = self.levels.last()?;
-        level.done.iter().find(|(known, _)| known.ty == expr.ty && known.same(expr)).map(|(_, encoded)| encoded.clone())
+        level
+            .done
+            .iter()
+            .find(|(computed, _)| computed.ty == expr.ty && computed.same(expr))
+            .map(|(_, encoded)| encoded.clone())
     }
 
     fn scalars(&mut self, exprs: &[Expr]) -> SqlResult<Vec<ArrowEncoding>> {
@@ -166,9 +170,9 @@ impl Binder<'_> {
             false => level.relations.get(var.relation).and_then(|columns| columns.get(place)).cloned(),
             // After grouping, only the columns that the aggregation outputs can be read.
             true => {
-                let own = Var { levels_up: 0, ..var };
-                let known = level.done.iter().find(|(known, _)| known.kind == ExprKind::Var(own));
-                known.map(|(_, encoded)| encoded.clone())
+                let local_var = Var { levels_up: 0, ..var };
+                let computed = level.done.iter().find(|(computed, _)| computed.kind == ExprKind::Var(local_var));
+                computed.map(|(_, encoded)| encoded.clone())
             }
         };
         let encoded = encoded.ok_or_else(|| refused("this column"))?;
@@ -244,15 +248,15 @@ impl Binder<'_> {
         if tree::function(call.oid).is_none() {
             self.activate_names();
         }
-        let Some(known) = tree::function(call.oid).filter(|known| !known.asks) else { return Ok(None) };
+        let Some(function) = tree::function(call.oid).filter(|function| !function.asks) else { return Ok(None) };
         if call.retset {
             return Err(refused("a set in an expression"));
         }
-        if let (Some(distance), [a, b]) = (pg::extensions::distance(known.body), &call.args[..])
+        if let (Some(distance), [a, b]) = (pg::extensions::distance(function.body), &call.args[..])
             && [a, b].iter().all(|operand| pg::types::is_of_extension(operand.ty))
         {
             let form = PgType::Float8.plain();
-            let expr = function::call(known.body, Kernel::Distance(distance), self.scalars(&call.args)?, form);
+            let expr = function::call(function.body, Kernel::Distance(distance), self.scalars(&call.args)?, form);
             return Ok(Some(ArrowEncoding { expr, form }));
         }
         // The interpreter compares collated texts without computing their keys.
@@ -265,9 +269,9 @@ impl Binder<'_> {
         if let (
             "textlike" | "textnlike" | "bpcharlike" | "bpcharnlike" | "texticlike" | "texticnlike",
             [text, pattern],
-        ) = (known.body, &call.args[..])
+        ) = (function.body, &call.args[..])
         {
-            return self.like(known.body, text, pattern);
+            return self.like(function.body, text, pattern);
         }
         let is_cast = matches!(call.form, FuncForm::ExplicitCast | FuncForm::ImplicitCast);
         if let (true, [inner]) = (is_cast, &call.args[..]) {
@@ -291,9 +295,9 @@ impl Binder<'_> {
     /// Binds LIKE with a constant pattern as Arrow's LIKE; `None` if it must be evaluated row by row instead. A pattern
     /// that ends in the escape character also gives `None`, because Arrow would not raise PostgreSQL's error for it.
     fn like(&mut self, body: &str, text: &Expr, pattern: &Expr) -> SqlResult<Option<ArrowEncoding>> {
-        let Some(Value::Text(known)) = pattern.as_const() else { return Ok(None) };
-        if known.chars().rev().take_while(|letter| *letter == '\\').count() % 2 == 1
-            || (body.contains("ic") && !known.is_ascii())
+        let Some(Value::Text(pattern_text)) = pattern.as_const() else { return Ok(None) };
+        if pattern_text.chars().rev().take_while(|letter| *letter == '\\').count() % 2 == 1
+            || (body.contains("ic") && !pattern_text.is_ascii())
         {
             return Ok(None);
         }
@@ -306,7 +310,7 @@ impl Binder<'_> {
         let like = Like {
             negated: body.contains("nlike"),
             expr: Box::new(text.expr),
-            pattern: Box::new(lit(known.clone())),
+            pattern: Box::new(lit(pattern_text.clone())),
             escape_char: None,
             case_insensitive: false,
         };
@@ -318,7 +322,7 @@ impl Binder<'_> {
 pub(super) fn jsonb_field(expr: &Expr) -> Option<(&'static str, &Expr, &str)> {
     let ExprKind::Func(call) = &expr.kind else { return None };
     let [document, Expr { kind: ExprKind::Const(Value::Text(key)), .. }] = &call.args[..] else { return None };
-    let body = tree::function(call.oid).filter(|known| !known.asks)?.body;
+    let body = tree::function(call.oid).filter(|function| !function.asks)?.body;
     (matches!(body, "jsonb_object_field" | "jsonb_object_field_text") && jsonb::is_plain_key(key)).then_some((
         body,
         document,
@@ -365,11 +369,13 @@ fn arithmetic(
     operator: Operator,
     a: &ArrowEncoding,
     b: &ArrowEncoding,
-    gives: ColumnType,
+    result_type: ColumnType,
 ) -> SqlResult<Option<ArrowEncoding>> {
-    let is = |wanted: fn(PgType) -> bool| wanted(a.form.pg_type) && wanted(b.form.pg_type) && wanted(gives.pg_type);
+    let is = |is_wanted: fn(PgType) -> bool| {
+        is_wanted(a.form.pg_type) && is_wanted(b.form.pg_type) && is_wanted(result_type.pg_type)
+    };
     let form = if is(PgType::is_integer) || is(|found| matches!(found, PgType::Float4 | PgType::Float8)) {
-        gives
+        result_type
     } else {
         let (Some((p, s)), Some((q, t))) = (a.form.precision_scale(), b.form.precision_scale()) else {
             return Ok(None);

@@ -163,7 +163,8 @@ impl Binder<'_> {
             return Err(other());
         };
         let form = form_of(*ty)?;
-        let is_series = tree::function(call.oid).is_some_and(|known| known.name == "generate_series" && !known.asks);
+        let is_series =
+            tree::function(call.oid).is_some_and(|function| function.name == "generate_series" && !function.asks);
         let constants: Option<Vec<&Value>> = call.args.iter().map(Expr::as_const).collect();
         let constants = constants.filter(|_| is_series && form.pg_type.is_integer()).ok_or_else(other)?;
         let numbers: Option<Vec<Df>> = constants.into_iter().map(|value| value.as_i64().map(lit)).collect();

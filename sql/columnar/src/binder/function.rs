@@ -91,7 +91,7 @@ pub fn may_fail(expr: &Df) -> bool {
     let is_harmless = |function: &dyn ScalarUDFImpl| {
         function
             .downcast_ref::<PgFunction>()
-            .is_some_and(|own| !matches!(own.kernel, Kernel::Interpret(_) | Kernel::Distance(_)))
+            .is_some_and(|pg_function| !matches!(pg_function.kernel, Kernel::Interpret(_) | Kernel::Distance(_)))
     };
     let fails = |expr: &Df| matches!(expr, Df::ScalarFunction(call) if !is_harmless(call.func.inner().as_ref()));
     expr.exists(|expr| Ok(fails(expr))).unwrap_or(true)

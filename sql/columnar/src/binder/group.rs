@@ -84,14 +84,14 @@ impl Binder<'_> {
             leaves(expr, &done, &mut found);
         }
         for expr in found {
-            let is_done = |(known, _): &(Expr, ArrowEncoding)| known.ty == expr.ty && known.same(expr);
+            let is_done = |(computed, _): &(Expr, ArrowEncoding)| computed.ty == expr.ty && computed.same(expr);
             if done.iter().any(is_done) {
                 continue;
             }
             let encoded = match &expr.kind {
                 ExprKind::Agg(aggregate) => {
-                    let made = self.aggregate(aggregate, expr.ty)?.ok_or_else(|| refused("this aggregate"))?;
-                    self.value_of(made, &mut calls)?
+                    let bound = self.aggregate(aggregate, expr.ty)?.ok_or_else(|| refused("this aggregate"))?;
+                    self.value_of(bound, &mut calls)?
                 }
                 // PostgreSQL allows an ungrouped column if its table's primary key is in GROUP BY. All rows of a group
                 // then have the same value, so take the first.
@@ -166,7 +166,8 @@ impl Binder<'_> {
 
     fn aggregate(&mut self, aggregate: &Aggref, oid: u32) -> SqlResult<Option<AggregatePlan>> {
         let plain = aggregate.levels_up == 0 && !aggregate.variadic && aggregate.args.len() <= 1;
-        let name = tree::function(aggregate.oid).filter(|known| !known.asks).map_or("", |known| known.name);
+        let name =
+            tree::function(aggregate.oid).filter(|candidate| !candidate.asks).map_or("", |function| function.name);
         if !plain || (!aggregate.distinct.is_empty() && name != "count") {
             return Ok(None);
         }
@@ -207,25 +208,25 @@ pub(super) fn group_key(value: &ArrowEncoding, input: &LogicalPlanBuilder) -> Df
 fn native(
     name: &str,
     argument: Option<ArrowEncoding>,
-    gives: ColumnType,
+    result_type: ColumnType,
     distinct: bool,
     call: &dyn Fn(Arc<AggregateUDF>, Df) -> Df,
 ) -> SqlResult<Option<AggregatePlan>> {
     let Some(argument) = argument else {
-        return Ok((name == "count").then(|| AggregatePlan::Call(call(count_udaf(), lit(1_i64)), gives)));
+        return Ok((name == "count").then(|| AggregatePlan::Call(call(count_udaf(), lit(1_i64)), result_type)));
     };
     let form = argument.form;
     Ok(Some(match name {
         "count" if distinct => match argument.key() {
-            Ok(key) => AggregatePlan::Call(call(count_udaf(), key), gives),
+            Ok(key) => AggregatePlan::Call(call(count_udaf(), key), result_type),
             Err(_) => return Ok(None),
         },
-        "count" => AggregatePlan::Call(call(count_udaf(), argument.expr), gives),
-        "bool_and" | "every" => AggregatePlan::Call(call(bool_and_udaf(), argument.expr), gives),
-        "bool_or" => AggregatePlan::Call(call(bool_or_udaf(), argument.expr), gives),
+        "count" => AggregatePlan::Call(call(count_udaf(), argument.expr), result_type),
+        "bool_and" | "every" => AggregatePlan::Call(call(bool_and_udaf(), argument.expr), result_type),
+        "bool_or" => AggregatePlan::Call(call(bool_or_udaf(), argument.expr), result_type),
         "sum" => return Ok(sum(&argument, call)),
         "avg" if form.pg_type == PgType::Float8 => {
-            AggregatePlan::Call(call(avg_udaf(), Summand::function().call(vec![argument.expr])), gives)
+            AggregatePlan::Call(call(avg_udaf(), Summand::function().call(vec![argument.expr])), result_type)
         }
         "avg" if let Some(sum) = sum(&argument, call) => {
             AggregatePlan::Average { sum: Box::new(sum), count: call(count_udaf(), argument.expr) }
@@ -303,7 +304,7 @@ fn sum_of(argument: &ArrowEncoding) -> Option<(Df, ColumnType)> {
 /// Collects into `found` the parts of `expr` that the aggregation must output: aggregate calls and ungrouped columns.
 /// Subexpressions in `done`, such as group keys, are skipped.
 pub(super) fn leaves<'e>(expr: &'e Expr, done: &[(Expr, ArrowEncoding)], found: &mut Vec<&'e Expr>) {
-    if done.iter().any(|(known, _)| known.ty == expr.ty && known.same(expr)) {
+    if done.iter().any(|(computed, _)| computed.ty == expr.ty && computed.same(expr)) {
         return;
     }
     match &expr.kind {

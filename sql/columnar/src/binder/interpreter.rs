@@ -144,10 +144,13 @@ impl Binder<'_> {
                 || is_column_or_its_field(expr)
                 || self.done(expr).is_some();
             if is_leaf {
-                let at = leaves.iter().position(|known| known.ty == expr.ty && known.same(expr)).unwrap_or_else(|| {
-                    leaves.push(expr.clone());
-                    leaves.len() - 1
-                });
+                let at = leaves
+                    .iter()
+                    .position(|candidate| candidate.ty == expr.ty && candidate.same(expr))
+                    .unwrap_or_else(|| {
+                        leaves.push(expr.clone());
+                        leaves.len() - 1
+                    });
                 *expr = eval::column(ColumnId(at as u32), expr.ty, expr.typmod);
             }
             is_leaf
@@ -161,7 +164,7 @@ fn may_call_users(expr: &Expr) -> bool {
     let itself = match expr.kind {
         ExprKind::ScalarArrayOp { func: oid, .. }
         | ExprKind::NullIf { equal: oid, .. }
-        | ExprKind::Distinct { equal: oid, .. } => tree::function(oid).is_none_or(|known| known.asks),
+        | ExprKind::Distinct { equal: oid, .. } => tree::function(oid).is_none_or(|function| function.asks),
         ExprKind::CoerceToDomain(..) => pg::types::is_domain(expr.ty),
         _ => false,
     };
@@ -218,7 +221,7 @@ fn period_of(expr: &Expr) -> Option<MemoKey> {
 /// Returns the name that EXPLAIN shows for an interpreted expression.
 fn name_of(expr: &Expr) -> &'static str {
     match &expr.kind {
-        ExprKind::Func(call) => tree::function(call.oid).map_or("function", |known| known.name),
+        ExprKind::Func(call) => tree::function(call.oid).map_or("function", |function| function.name),
         ExprKind::CoerceViaIo(..) => "cast",
         _ => "expression",
     }

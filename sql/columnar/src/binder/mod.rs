@@ -80,8 +80,8 @@ pub fn bind(
 }
 
 /// Returns the error (0A000) for a construct that the binder does not support.
-fn refused(what: impl std::fmt::Display) -> SqlError {
-    SqlError::unsupported(format!("{what} over columns"))
+fn refused(description: impl std::fmt::Display) -> SqlError {
+    SqlError::unsupported(format!("{description} over columns"))
 }
 
 /// The state for translating one query block to a DataFusion logical plan.

@@ -114,7 +114,7 @@ impl Binder<'_> {
             parts.push((key.expr, SortOptions::new(!key.asc, key.nulls_first)));
         }
         let places = Vec::from_iter(columns.iter().map(|column| {
-            parts.iter().position(|(known, _)| *known == column.expr).unwrap_or_else(|| {
+            parts.iter().position(|(candidate, _)| *candidate == column.expr).unwrap_or_else(|| {
                 parts.push((column.expr.clone(), SortOptions::default()));
                 parts.len() - 1
             })
@@ -131,18 +131,19 @@ impl Binder<'_> {
         let (keys, first) =
             (query.distinct.iter().map(|key| columns[key.target].clone()).collect(), self.name("first"));
         let (plan, keys) = self.distinct_with(plan, keys, |_| true, vec![min(row).alias(&first)])?;
-        let unpack = |(at, own): (usize, &ArrowEncoding)| match query.distinct.iter().position(|key| key.target == at) {
+        let unpack = |(at, part): (usize, &ArrowEncoding)| match query.distinct.iter().position(|key| key.target == at)
+        {
             // For a DISTINCT ON key, output the aggregation's group key directly, not its copy in the packed row.
             // DataFusion can then push a filter on this column below the aggregation.
-            Some(key) if own.is_its_group_key() => keys[key].clone(),
+            Some(key) if part.is_its_group_key() => keys[key].clone(),
             _ => ArrowEncoding {
                 expr: function::call(
                     "unpack",
                     Kernel::Unpack(Arc::clone(&converter), places[at]),
                     vec![bytes(column(&first))],
-                    own.form,
+                    part.form,
                 ),
-                form: own.form,
+                form: part.form,
             },
         };
         self.projected(plan, columns.iter().enumerate().map(unpack).collect())

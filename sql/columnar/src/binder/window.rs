@@ -43,36 +43,39 @@ impl Binder<'_> {
         let mut calls: Vec<&Expr> = Vec::new();
         for target in &query.targets {
             target.expr.find(0, &mut |expr, depth| {
-                if depth == 0 && matches!(expr.kind, ExprKind::Window(_)) && !calls.iter().any(|known| known.same(expr))
+                if depth == 0
+                    && matches!(expr.kind, ExprKind::Window(_))
+                    && !calls.iter().any(|candidate| candidate.same(expr))
                 {
                     calls.push(expr);
                 }
                 None::<()>
             });
         }
-        let (mut made, mut done) = (Vec::new(), Vec::new());
+        let (mut window_exprs, mut done) = (Vec::new(), Vec::new());
         for expr in calls {
             let ExprKind::Window(call) = &expr.kind else { continue };
             let clause = &query.windows[call.winref - 1];
             let Some((value, form)) = self.window(query, clause, call, form_of(expr.ty)?)? else {
                 return Err(refused("this window function"));
             };
-            let called = tree::function(call.oid).map_or("window", |known| known.name);
-            let (name, given) = (self.name(called), self.name(called));
-            made.push((value.alias(&given), given, name.clone(), form));
+            let called = tree::function(call.oid).map_or("window", |function| function.name);
+            let (name, raw_name) = (self.name(called), self.name(called));
+            window_exprs.push((value.alias(&raw_name), raw_name, name.clone(), form));
             done.push((expr.clone(), ArrowEncoding { expr: column(&name), form }));
         }
-        if made.is_empty() {
+        if window_exprs.is_empty() {
             return Ok(plan);
         }
         let before: Vec<Df> = plan.schema().columns().into_iter().map(Df::Column).collect();
         let (exprs, names): (Vec<Df>, Vec<(String, String, ColumnType)>) =
-            made.into_iter().map(|(expr, given, name, form)| (expr, (given, name, form))).unzip();
+            window_exprs.into_iter().map(|(expr, raw_name, name, form)| (expr, (raw_name, name, form))).unzip();
         // Build one window node per sort order. Within one node, DataFusion uses the first function's order for all.
         let input = plan.build().map_err(from_datafusion)?;
         let plan = LogicalPlanBuilder::from(LogicalPlanBuilder::window_plan(input, exprs).map_err(from_datafusion)?);
         // DataFusion's ranking functions return unsigned integers, so cast to PostgreSQL's types.
-        let typed = names.into_iter().map(|(given, name, form)| cast(column(&given), data_type(form)).alias(name));
+        let typed =
+            names.into_iter().map(|(raw_name, name, form)| cast(column(&raw_name), data_type(form)).alias(name));
         let plan = plan.project(before.into_iter().chain(typed)).map_err(from_datafusion)?;
         self.level().done.extend(done);
         Ok(plan)
@@ -83,14 +86,14 @@ impl Binder<'_> {
         query: &Query,
         clause: &WindowClause,
         call: &WindowFunc,
-        gives: ColumnType,
+        result_type: ColumnType,
     ) -> SqlResult<Option<(Df, ColumnType)>> {
         let Some(window_frame) = frame(clause) else { return Ok(None) };
         if call.filter.is_some() || !matches!(call.nulls, tree::NullTreatment::None | tree::NullTreatment::Respect) {
             return Ok(None);
         }
         let arguments = call.args.iter().map(|argument| self.scalar(argument)).collect::<SqlResult<Vec<_>>>()?;
-        let name = tree::function(call.oid).filter(|known| !known.asks).map_or("", |known| known.name);
+        let name = tree::function(call.oid).filter(|function| !function.asks).map_or("", |function| function.name);
         // `nth_value(x, n)` needs a constant `n` of at least 1. For a smaller `n`, PostgreSQL raises an error, whereas
         // DataFusion counts from the end.
         if name == "nth_value" && call.args.last().and_then(|place| place.as_const()?.as_i64()) < Some(1) {
@@ -99,7 +102,7 @@ impl Binder<'_> {
         // Unless the frame starts at UNBOUNDED PRECEDING, DataFusion updates a sum by subtracting the rows that leave
         // the frame. That is inexact for floats.
         let moves = !matches!(window_frame.start_bound, WindowFrameBound::Preceding(ref bound) if bound.is_null());
-        let Some((fun, args, form)) = definition(name, &arguments, gives, moves) else { return Ok(None) };
+        let Some((fun, args, form)) = definition(name, &arguments, result_type, moves) else { return Ok(None) };
         let partition_by = clause
             .partition
             .iter()
@@ -164,20 +167,20 @@ fn frame(clause: &WindowClause) -> Option<WindowFrame> {
 type Definition = (WindowFunctionDefinition, Vec<Df>, ColumnType);
 
 /// Returns DataFusion's equivalent of a window function, its arguments, and the column type of its result.
-fn definition(name: &str, arguments: &[ArrowEncoding], gives: ColumnType, moves: bool) -> Option<Definition> {
+fn definition(name: &str, arguments: &[ArrowEncoding], result_type: ColumnType, moves: bool) -> Option<Definition> {
     let window = |function| WindowFunctionDefinition::WindowUDF(function);
     let aggregate = |function| WindowFunctionDefinition::AggregateUDF(function);
     let first = arguments.first();
     let is_constant = |encoded: &ArrowEncoding| matches!(encoded.expr, Df::Literal(..)) && !encoded.is_null();
     let exprs = || arguments.iter().map(|encoded| encoded.expr.clone()).collect::<Vec<_>>();
     Some(match (name, first) {
-        ("row_number", None) => (window(row_number_udwf()), Vec::new(), gives),
-        ("rank", None) => (window(rank_udwf()), Vec::new(), gives),
-        ("dense_rank", None) => (window(dense_rank_udwf()), Vec::new(), gives),
-        ("percent_rank", None) => (window(percent_rank_udwf()), Vec::new(), gives),
-        ("cume_dist", None) => (window(cume_dist_udwf()), Vec::new(), gives),
+        ("row_number", None) => (window(row_number_udwf()), Vec::new(), result_type),
+        ("rank", None) => (window(rank_udwf()), Vec::new(), result_type),
+        ("dense_rank", None) => (window(dense_rank_udwf()), Vec::new(), result_type),
+        ("percent_rank", None) => (window(percent_rank_udwf()), Vec::new(), result_type),
+        ("cume_dist", None) => (window(cume_dist_udwf()), Vec::new(), result_type),
         ("ntile", Some(count)) if is_constant(count) => {
-            (window(ntile_udwf()), vec![cast(count.expr.clone(), super::expr::COUNT)], gives)
+            (window(ntile_udwf()), vec![cast(count.expr.clone(), super::expr::COUNT)], result_type)
         }
         ("lag" | "lead", Some(value)) if arguments.len() <= 2 && arguments[1..].iter().all(is_constant) => {
             let offset =
@@ -193,14 +196,14 @@ fn definition(name: &str, arguments: &[ArrowEncoding], gives: ColumnType, moves:
             vec![value.expr.clone(), cast(arguments[1].expr.clone(), super::expr::COUNT)],
             value.form,
         ),
-        ("count", None) => (aggregate(count_udaf()), vec![lit(1_i64)], gives),
-        ("count", Some(value)) => (aggregate(count_udaf()), vec![value.expr.clone()], gives),
+        ("count", None) => (aggregate(count_udaf()), vec![lit(1_i64)], result_type),
+        ("count", Some(value)) => (aggregate(count_udaf()), vec![value.expr.clone()], result_type),
         ("min" | "max", Some(value)) if value.is_its_key() => {
             (aggregate(if name == "min" { min_udaf() } else { max_udaf() }), exprs(), value.form)
         }
         ("sum", Some(value)) => match value.form.pg_type {
             PgType::Int2 | PgType::Int4 => {
-                (aggregate(sum_udaf()), vec![cast(value.expr.clone(), super::expr::COUNT)], gives)
+                (aggregate(sum_udaf()), vec![cast(value.expr.clone(), super::expr::COUNT)], result_type)
             }
             PgType::Int8 => {
                 let digits = data_type(fixed(28, 0));
@@ -211,7 +214,7 @@ fn definition(name: &str, arguments: &[ArrowEncoding], gives: ColumnType, moves:
                 let digits = data_type(fixed(28.max(scale), scale));
                 (aggregate(sum_udaf()), vec![cast(value.expr.clone(), digits)], fixed(MAX_PRECISION, scale))
             }
-            PgType::Float8 if !moves => (aggregate(sum_udaf()), vec![Summand::function().call(exprs())], gives),
+            PgType::Float8 if !moves => (aggregate(sum_udaf()), vec![Summand::function().call(exprs())], result_type),
             _ => return None,
         },
         _ => return None,

@@ -57,7 +57,7 @@ impl Estimates {
         let rows = estimate.map(|estimate| estimate.rows).filter(|_| !below.is_empty());
         self.0
             .entry((kind, below.clone()))
-            .and_modify(|known| *known = known.filter(|_| *known == rows))
+            .and_modify(|entry| *entry = entry.filter(|_| *entry == rows))
             .or_insert(rows);
     }
 
@@ -80,8 +80,8 @@ impl Estimates {
 }
 
 fn tables_below(node: &Arc<dyn ExecutionPlan>) -> TableIds {
-    let own = node.downcast_ref::<RegionScan>().map(|scan| scan.table().id);
-    let mut all = Vec::from_iter(node.children().into_iter().flat_map(tables_below).chain(own));
+    let scanned_table = node.downcast_ref::<RegionScan>().map(|scan| scan.table().id);
+    let mut all = Vec::from_iter(node.children().into_iter().flat_map(tables_below).chain(scanned_table));
     all.sort_unstable();
     all
 }

@@ -96,11 +96,11 @@ fn month(days: i64) -> i64 {
 
 /// Returns the first row of each distinct key, and for each row the index of its key in that list.
 fn classify<Key: Copy + Eq + Hash>(keys: impl Iterator<Item = Key>) -> (UInt32Array, UInt32Array) {
-    let (mut known, mut first_rows, mut last) = (HashMap::<Key, u32>::default(), Vec::new(), None);
+    let (mut seen, mut first_rows, mut last) = (HashMap::<Key, u32>::default(), Vec::new(), None);
     let classes = Vec::from_iter(keys.zip(0_u32..).map(|(key, row)| match last {
         Some((before, class)) if before == key => class,
         _ => {
-            let class = *known.entry(key).or_insert_with(|| {
+            let class = *seen.entry(key).or_insert_with(|| {
                 first_rows.push(row);
                 first_rows.len() as u32 - 1
             });

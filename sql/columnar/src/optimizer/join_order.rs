@@ -188,7 +188,7 @@ impl Graph {
         )?;
         let later = self.equalities.iter().flat_map(|(one, other)| [one, other]).chain(&self.others);
         let needed = Vec::from_iter(later.flat_map(Expr::column_refs).chain(output).map(|column| &column.name));
-        let kept = join.schema.columns().into_iter().filter(|column| needed.contains(&&column.name)).collect();
-        project(LogicalPlan::Join(join), kept)
+        let kept_columns = join.schema.columns().into_iter().filter(|column| needed.contains(&&column.name)).collect();
+        project(LogicalPlan::Join(join), kept_columns)
     }
 }

@@ -66,6 +66,6 @@ fn filters_aggregate_by_outer(plan: &LogicalPlan, is_scalar: bool) -> Result<boo
 /// Returns whether all columns have different unqualified names. DataFusion 56 confuses same-named columns of a
 /// subquery's tables: it rewrites `a.x = b.x + c.x` as `a.x = subquery.x + subquery.x`.
 fn names_differ<'a>(columns: impl Iterator<Item = &'a Column>) -> bool {
-    let mut known: BTreeMap<&str, &Column> = BTreeMap::new();
-    columns.into_iter().all(|column| *known.entry(&column.name).or_insert(column) == column)
+    let mut replacements: BTreeMap<&str, &Column> = BTreeMap::new();
+    columns.into_iter().all(|column| *replacements.entry(&column.name).or_insert(column) == column)
 }

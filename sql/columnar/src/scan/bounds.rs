@@ -94,7 +94,7 @@ pub fn analyse(filters: &[Expr], table: &TableDescriptor, form: &KeyForm) -> Key
         // Stop at a type that is stored in PostgreSQL's binary format (opaque). Arrow compares those bytes, whose order
         // differs from the key order.
         let collator = table.columns[*at].collator;
-        if table.columns[*at].column_type.is_opaque() || collator.is_some_and(|own| !own.is_deterministic()) {
+        if table.columns[*at].column_type.is_opaque() || collator.is_some_and(|collator| !collator.is_deterministic()) {
             break;
         }
         let name = &table.columns[*at].name;
@@ -274,8 +274,8 @@ pub fn fmt_bounds(table: &TableDescriptor, compiled: &CompiledBounds, f: &mut fm
         parts.push(match values.as_slice() {
             [value] => format!("{} = {value}", name(at)),
             values => {
-                let shown: Vec<String> = values.iter().map(ToString::to_string).collect();
-                format!("{} IN ({})", name(at), shown.join(", "))
+                let texts: Vec<String> = values.iter().map(ToString::to_string).collect();
+                format!("{} IN ({})", name(at), texts.join(", "))
             }
         });
     }

@@ -127,7 +127,8 @@ impl RegionScan {
     /// scan reads. It never is for point lookups.
     pub(super) fn takes_fragment(&self) -> bool {
         let is_points = self.properties.partitioning.partition_count() == 1;
-        let is_small = self.hints.statistics.as_ref().is_some_and(|known| known.summary.rows < FRAGMENT_FROM_ROWS);
+        let is_small =
+            self.hints.statistics.as_ref().is_some_and(|statistics| statistics.summary.rows < FRAGMENT_FROM_ROWS);
         !is_points && !is_small && self.limit.is_none() && self.fragment.is_none()
     }
     /// Returns a copy of the scan that has the stores run the pushed-down operators `fragment`. `properties` describe
@@ -275,8 +276,8 @@ impl ScanPartition {
         Ok(match spans.as_ref() {
             Spans::Points(keys) => self.points(keys.clone()).map_ok(whole).boxed(),
             Spans::Ranges(ranges) => {
-                let own = own_share(ranges, self.partition, self.partitions());
-                self.ranges(own).boxed()
+                let partition_ranges = own_share(ranges, self.partition, self.partitions());
+                self.ranges(partition_ranges).boxed()
             }
         })
     }
@@ -293,8 +294,8 @@ impl ScanPartition {
                         let ranges = cut_at_regions(self.txn.client(), ranges).await?;
                         // Split the key ranges into equal parts for parallel reads. Not with a LIMIT: the first range
                         // usually has enough rows.
-                        let known = self.scan.hints.statistics.as_ref().filter(|_| self.scan.limit.is_none());
-                        let borders = known.map_or(&[][..], |known| &known.borders);
+                        let statistics = self.scan.hints.statistics.as_ref().filter(|_| self.scan.limit.is_none());
+                        let borders = statistics.map_or(&[][..], |statistics| &statistics.borders);
                         Spans::Ranges(ranges.into_iter().flat_map(|range| range.cut_at(borders)).collect())
                     }
                     other => other,

@@ -55,8 +55,8 @@ impl Default for RowScan {
 
 impl RowScan {
     fn decoded(&self, spec: &Bytes) -> Result<DecodedSpec, String> {
-        if let Some(known) = self.shapes.lock().get(spec) {
-            return Ok(known.clone());
+        if let Some(shape) = self.shapes.lock().get(spec) {
+            return Ok(shape.clone());
         }
         let message = ScanSpec::decode(spec.clone()).map_err(|error| format!("a bad scan spec: {error}"))?;
         let decoded = (Arc::new(message.clone()), Arc::new(message.shape()?));
@@ -65,8 +65,10 @@ impl RowScan {
     }
 
     fn compiled(&self, fragment: &Bytes, page: &RecordBatch) -> Option<Arc<Fragment>> {
-        if let Some(known) = self.fragments.lock().get(fragment).filter(|known| known.schema == *page.schema_ref()) {
-            return Some(Arc::clone(known));
+        if let Some(cached) =
+            self.fragments.lock().get(fragment).filter(|candidate| candidate.schema == *page.schema_ref())
+        {
+            return Some(Arc::clone(cached));
         }
         // Copy the bytes, or the cache would pin the larger request buffer that they are a slice of.
         let compiled = Arc::new(Fragment::decode(Bytes::copy_from_slice(fragment), page.schema())?);
@@ -95,10 +97,10 @@ impl StoreScan for RowScan {
         Ok(Box::new(Sink { builder: self.decoded(spec)?.1.builder() }))
     }
 
-    fn widen(&self, held: &Bytes, wanted: &Bytes) -> Result<Option<Bytes>, String> {
-        let (old, new) = (self.decoded(held)?.0, self.decoded(wanted)?.0);
+    fn widen(&self, held_spec: &Bytes, wanted_spec: &Bytes) -> Result<Option<Bytes>, String> {
+        let (old, new) = (self.decoded(held_spec)?.0, self.decoded(wanted_spec)?.0);
         if !old.has_same_table(&new) {
-            return Ok(Some(wanted.clone()));
+            return Ok(Some(wanted_spec.clone()));
         }
         let missing = Vec::from_iter(new.wanted.iter().copied().filter(|at| !old.wanted.contains(at)));
         Ok((!missing.is_empty()).then(|| {
@@ -108,10 +110,12 @@ impl StoreScan for RowScan {
         }))
     }
 
-    fn project(&self, chunk: &ScanChunk, held: &Bytes, wanted: &Bytes) -> Result<ScanChunk, String> {
-        let (held, wanted) = (self.decoded(held)?.0, self.decoded(wanted)?.0);
-        let place = |at: &u32| held.wanted.iter().position(|known| known == at).ok_or("a column block lacks a column");
-        let places = wanted.wanted.iter().map(place).collect::<Result<Vec<_>, _>>()?;
+    fn project(&self, chunk: &ScanChunk, held_spec: &Bytes, wanted_spec: &Bytes) -> Result<ScanChunk, String> {
+        let (held_spec, wanted_spec) = (self.decoded(held_spec)?.0, self.decoded(wanted_spec)?.0);
+        let place = |at: &u32| {
+            held_spec.wanted.iter().position(|candidate| candidate == at).ok_or("a column block lacks a column")
+        };
+        let places = wanted_spec.wanted.iter().map(place).collect::<Result<Vec<_>, _>>()?;
         Ok(Arc::new(batch_of(chunk)?.project(&places).map_err(|error| error.to_string())?))
     }
 

@@ -73,8 +73,9 @@ fn truncate(catalog: &CatalogSnapshot, truncate: &Truncate, statement: &Ddl) -> 
     for table in named.into_iter().chain(locked(catalog, statement).filter(|table| !below.contains(&table.id))) {
         catalog.check_columns(table, &[], acl::TRUNCATE)?;
         let restarts = truncate.restart_identity;
-        let mut restarted =
-            catalog.sequences().filter(|known| restarts && known.owner.is_some_and(|linked| linked.table == table.id));
+        let mut restarted = catalog
+            .sequences()
+            .filter(|candidate| restarts && candidate.owner.is_some_and(|linked| linked.table == table.id));
         restarted.try_for_each(|sequence| catalog.check_owner(&Securable::sequence(sequence)))?;
     }
     Ok(())
@@ -103,7 +104,8 @@ fn alter_relation(catalog: &CatalogSnapshot, alter: &AlterTable) -> SqlResult<()
 }
 
 fn column_type(catalog: &CatalogSnapshot, name: &TypeName) -> SqlResult<()> {
-    let found = type_name::resolve(name, catalog).ok().and_then(|known| catalog.securable(known.pg_type.oid()));
+    let found =
+        type_name::resolve(name, catalog).ok().and_then(|column_type| catalog.securable(column_type.pg_type.oid()));
     let Some(found) = found.filter(|found| found.class == Class::Type) else { return Ok(()) };
     if matches!(name, TypeName::Named { .. }) {
         catalog.check_schema_usage(&found)?;
@@ -148,11 +150,11 @@ pub fn definition(
     if catalog.is_superuser() {
         return Ok(());
     }
-    if let Some(made) = &defined.made {
-        if let Some(schema) = names.multirange_schema(id).filter(|schema| *schema != made.schema) {
+    if let Some(object) = &defined.made {
+        if let Some(schema) = names.multirange_schema(id).filter(|schema| *schema != object.schema) {
             catalog.check(&catalog.securable_schema(schema)?, acl::CREATE)?;
         }
-        return parts(catalog, made, (id, names));
+        return parts(catalog, object, (id, names));
     }
     for object in defined.changed.iter().filter_map(|id| catalog.object(*id)) {
         let holder = catalog.holder(Entity::Object(object))?;

@@ -55,7 +55,7 @@ pub fn resolve(
                 found.ok_or_else(|| SqlError::unsupported("an owner or a privilege of a part of another object"))?;
             catalog.check_schema_usage(&found)?;
             if class == Class::Aggregate && found.class != class && !found.is_builtin() {
-                let function = catalog.addresses_of(&found)?.pop().map(|own| catalog.described(own));
+                let function = catalog.addresses_of(&found)?.pop().map(|address| catalog.described(address));
                 let message = format!("{} is not an aggregate", function.unwrap_or_default());
                 return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
             }
@@ -88,12 +88,12 @@ impl RequestedPrivileges {
     /// Parses the privilege list of a GRANT or REVOKE. Fails with 42601 for an unknown privilege, and with 0LP01 for
     /// one that is not in `valid`.
     fn of(change: &AclChange, valid: Privileges) -> SqlResult<Self> {
-        let mut wanted = RequestedPrivileges { whole: Some(0), columns: Vec::new() };
+        let mut requested = RequestedPrivileges { whole: Some(0), columns: Vec::new() };
         for (name, columns) in &change.privileges {
-            let known = |name: &String| {
+            let parse_privilege = |name: &String| {
                 acl::named(name).ok_or_else(|| SqlError::syntax(format!("unrecognized privilege type \"{name}\"")))
             };
-            let privilege = name.as_ref().map(known).transpose()?;
+            let privilege = name.as_ref().map(parse_privilege).transpose()?;
             let (valid, noun) = match change.class {
                 Class::Table if columns.is_empty() => (valid, "relation".to_owned()),
                 Class::Table => (acl::OF_COLUMNS, "column".to_owned()),
@@ -104,13 +104,13 @@ impl RequestedPrivileges {
                 return Err(invalid(format!("invalid privilege type {} for {noun}", acl::name(privilege))));
             }
             match columns.is_empty() {
-                true => wanted.whole = wanted.whole.zip(privilege).map(|(known, new)| known | new),
+                true => requested.whole = requested.whole.zip(privilege).map(|(earlier, new)| earlier | new),
                 false => {
-                    wanted.columns.extend(columns.iter().map(|column| (column.clone(), privilege.unwrap_or(valid))))
+                    requested.columns.extend(columns.iter().map(|column| (column.clone(), privilege.unwrap_or(valid))))
                 }
             }
         }
-        Ok(wanted)
+        Ok(requested)
     }
 }
 
@@ -137,13 +137,13 @@ pub fn run(
         .collect::<SqlResult<Vec<_>>>()?;
     let mut granting = GrantExecution::new(&catalog, change)?;
     // GRANT … ON TABLE also accepts sequences.
-    let wanted = RequestedPrivileges::of(
+    let privileges = RequestedPrivileges::of(
         change,
         all_privileges(change.class) | if change.class == Class::Table { acl::USAGE } else { 0 },
     )?;
     for object in objects.iter().flatten() {
         let mut protection = Protection::clone(&pending.catalog.protection(object));
-        granting.object(object, &wanted, &mut protection)?;
+        granting.object(object, &privileges, &mut protection)?;
         pending.protect(object, protection);
     }
     Ok(granting.warnings)
@@ -168,14 +168,14 @@ pub fn on_large_object(
 ) -> SqlResult<Vec<SqlError>> {
     check_grantor(catalog, change)?;
     let (mut granting, all) = (GrantExecution::new(catalog, change)?, all_privileges(Class::LargeObject));
-    let (wanted, mut acl, owner) =
+    let (requested, mut acl, owner) =
         (RequestedPrivileges::of(change, all)?.whole, metadata.effective_acl(), metadata.owner);
     let roles = catalog.roles_of(catalog.user(), true);
     if !catalog.is_superuser() && acl.held(&roles, owner) == HeldPrivileges::default() {
         return Err(denied(format!("permission denied for large object {oid}")));
     }
-    let shown = format!("\"large object {oid}\"");
-    let (grantor, allowed) = granting.grantor(&acl, owner, (wanted.unwrap_or(all), wanted.is_none()), &shown);
+    let text = format!("\"large object {oid}\"");
+    let (grantor, allowed) = granting.grantor(&acl, owner, (requested.unwrap_or(all), requested.is_none()), &text);
     granting.apply(&mut acl, owner, grantor, allowed)?;
     metadata.acl = Some(acl);
     Ok(granting.warnings)
@@ -195,11 +195,11 @@ impl<'a> GrantExecution<'a> {
     fn object(
         &mut self,
         object: &Securable,
-        wanted: &RequestedPrivileges,
+        wanted_privileges: &RequestedPrivileges,
         protection: &mut Protection,
     ) -> SqlResult<()> {
         let (all, name, owner) = (all_privileges(object.class), &object.name, protection.owner);
-        let whole = wanted.whole.unwrap_or(all);
+        let whole = wanted_privileges.whole.unwrap_or(all);
         match object.class {
             Class::Index => return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is an index"))),
             Class::Language if matches!(name.as_str(), "c" | "internal") => {
@@ -218,18 +218,18 @@ impl<'a> GrantExecution<'a> {
                 return Err(object.refusal());
             }
             let (grantor, allowed) =
-                self.grantor(&before, owner, (whole & all, wanted.whole.is_none()), &format!("\"{name}\""));
+                self.grantor(&before, owner, (whole & all, wanted_privileges.whole.is_none()), &format!("\"{name}\""));
             self.apply(protection.acl.insert(before.clone()), owner, grantor, allowed)?;
         }
-        for (number, (column, privileges)) in self.columns(object, wanted, protection)? {
-            let shown = format!("column \"{column}\" of relation \"{name}\"");
-            let held = self.catalog.held_on_column(self.catalog.user(), object, number);
-            if (held.privileges | held.options) & acl::OF_COLUMNS == 0 {
-                return Err(denied(format!("permission denied for {shown}")));
+        for (number, (column, privileges)) in self.columns(object, wanted_privileges, protection)? {
+            let text = format!("column \"{column}\" of relation \"{name}\"");
+            let column_privileges = self.catalog.held_on_column(self.catalog.user(), object, number);
+            if (column_privileges.privileges | column_privileges.options) & acl::OF_COLUMNS == 0 {
+                return Err(denied(format!("permission denied for {text}")));
             }
             let acl = protection.columns.entry(number).or_default();
             let both = Acl { items: [&before.items[..], &acl.items].concat() };
-            let (grantor, allowed) = self.grantor(&both, owner, (privileges, privileges == acl::OF_COLUMNS), &shown);
+            let (grantor, allowed) = self.grantor(&both, owner, (privileges, privileges == acl::OF_COLUMNS), &text);
             self.apply(acl, owner, grantor, allowed)?;
         }
         Ok(())
@@ -240,21 +240,22 @@ impl<'a> GrantExecution<'a> {
     fn columns(
         &self,
         object: &Securable,
-        wanted: &RequestedPrivileges,
+        wanted_privileges: &RequestedPrivileges,
         protection: &Protection,
     ) -> SqlResult<BTreeMap<u32, (String, Privileges)>> {
         let mut changed = BTreeMap::new();
-        if wanted.columns.is_empty() && protection.columns.is_empty() {
+        if wanted_privileges.columns.is_empty() && protection.columns.is_empty() {
             return Ok(changed);
         }
         let all = self.catalog.columns_with_privileges(object);
-        let implied = if self.change.grants { 0 } else { wanted.whole.unwrap_or(Privileges::MAX) & acl::OF_COLUMNS };
+        let implied =
+            if self.change.grants { 0 } else { wanted_privileges.whole.unwrap_or(Privileges::MAX) & acl::OF_COLUMNS };
         let granted = all.iter().filter(|(number, _)| implied != 0 && protection.columns.contains_key(number));
         changed.extend(granted.map(|(number, name)| (*number, (name.clone(), implied))));
-        for (name, privileges) in &wanted.columns {
+        for (name, privileges) in &wanted_privileges.columns {
             let (number, _) = all
                 .iter()
-                .find(|(_, known)| known == name)
+                .find(|(_, candidate)| candidate == name)
                 .ok_or_else(|| SqlError::undefined_column(name, &object.name))?;
             changed.entry(*number).or_insert_with(|| (name.clone(), 0)).1 |= privileges;
         }
@@ -267,18 +268,18 @@ impl<'a> GrantExecution<'a> {
         &mut self,
         acl: &Acl,
         owner: u32,
-        (wanted, is_all): (Privileges, bool),
-        shown: &str,
+        (required_privileges, is_all): (Privileges, bool),
+        display_name: &str,
     ) -> (u32, Privileges) {
         let user = self.catalog.user();
         let roles = if self.catalog.is_superuser() { vec![owner] } else { self.catalog.roles_of(user, true) };
-        let able = roles.into_iter().map(|role| (role, acl.held(&[role], owner).options & wanted));
+        let able = roles.into_iter().map(|role| (role, acl.held(&[role], owner).options & required_privileges));
         let (grantor, allowed) = able.rev().max_by_key(|(_, allowed)| allowed.count_ones()).unwrap_or((user, 0));
-        if allowed == 0 || (allowed != wanted && !is_all) {
+        if allowed == 0 || (allowed != required_privileges && !is_all) {
             let some = if allowed == 0 { "no" } else { "not all" };
             let (state, done) =
                 if self.change.grants { ("01007", "were granted") } else { ("01006", "could be revoked") };
-            self.warn(state, format!("{some} privileges {done} for {shown}"));
+            self.warn(state, format!("{some} privileges {done} for {display_name}"));
         }
         (grantor, allowed)
     }
@@ -323,8 +324,8 @@ pub fn alter_defaults(
 ) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     let (granting, all) = (GrantExecution::new(&catalog, change)?, all_privileges(change.class));
-    let wanted = RequestedPrivileges::of(change, all)?;
-    if !wanted.columns.is_empty() {
+    let privileges = RequestedPrivileges::of(change, all)?;
+    if !privileges.columns.is_empty() {
         return Err(invalid("default privileges cannot be set for columns"));
     }
     let mut places = schemas.iter().map(|schema| catalog.securable_schema(schema)).collect::<SqlResult<Vec<_>>>()?;
@@ -340,9 +341,9 @@ pub fn alter_defaults(
         for place in &places {
             let initial = if schemas.is_empty() { default_acl(change.class, role) } else { Acl::default() };
             let mut protection = Protection::clone(&pending.catalog.protection(place));
-            let at = protection.defaults.iter().position(|known| known.role == role && known.objects == objects);
+            let at = protection.defaults.iter().position(|default| default.role == role && default.objects == objects);
             let mut acl = at.map_or_else(|| initial.clone(), |at| protection.defaults.remove(at).acl);
-            granting.apply(&mut acl, role, role, wanted.whole.unwrap_or(all))?;
+            granting.apply(&mut acl, role, role, privileges.whole.unwrap_or(all))?;
             let acl = Some(acl.sorted()).filter(|acl| *acl != initial);
             protection.defaults.extend(acl.map(|acl| DefaultAcl { role, objects: objects.to_owned(), acl }));
             pending.protect(place, protection);
@@ -355,8 +356,9 @@ pub fn alter_defaults(
 /// built-in default ACL.
 pub fn first_acl(catalog: &CatalogSnapshot, object: &Securable, owner: u32) -> Option<Acl> {
     let of = |place: Securable| {
-        let is_it = |known: &&DefaultAcl| known.role == owner && known.objects == default_letter(object.class);
-        catalog.protection(&place).defaults.iter().find(is_it).map(|known| known.acl.clone())
+        let is_it =
+            |known_acl: &&DefaultAcl| known_acl.role == owner && known_acl.objects == default_letter(object.class);
+        catalog.protection(&place).defaults.iter().find(is_it).map(|default| default.acl.clone())
     };
     let initial = default_acl(object.class, owner);
     let mut acl = of(catalog.own_database()).unwrap_or_else(|| initial.clone());

@@ -39,7 +39,7 @@ pub fn change(catalog: &CatalogSnapshot, roles: &mut Roles, change: &MembershipC
 }
 
 fn place(roles: &Roles, like: Membership) -> Option<usize> {
-    roles.memberships.iter().position(|known| (known.role, known.member) == (like.role, like.member))
+    roles.memberships.iter().position(|membership| (membership.role, membership.member) == (like.role, like.member))
 }
 
 fn add(roles: &mut Roles, new: Membership) -> SqlResult<Option<SqlError>> {

@@ -74,12 +74,12 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
 fn forget_dropped(pending: &mut PendingDdl) {
     let now = Arc::clone(&pending.catalog);
     let databases: Vec<_> = now.databases().collect();
-    let own = now.searched().database;
+    let database = now.searched().database;
     for (&(scope, oid), protection) in now.protections() {
         let is_there = match (id_of(oid), object_of(oid)) {
-            _ if scope != own => databases
-                .iter()
-                .any(|known| known.id == scope || now.protection_key(&Securable::database(known)) == (scope, oid)),
+            _ if scope != database => databases.iter().any(|database| {
+                database.id == scope || now.protection_key(&Securable::database(database)) == (scope, oid)
+            }),
             (Some(id), _) => now.by_id(id).is_some() || now.sequence(id).is_some(),
             (_, Some(id)) => now.object(id).is_some(),
             (None, None) => true,
@@ -188,14 +188,14 @@ fn transfer(pending: &mut PendingDdl, object: &Securable, to: u32) -> SqlResult<
 /// Fails with 42501 if only a superuser may own the object, and the role `to` is none. A superuser may give a
 /// publication to anybody.
 fn check_superuser_owner(catalog: &CatalogSnapshot, object: &Securable, to: u32) -> SqlResult<()> {
-    let Some(own) = object_of(object.oid).and_then(|id| catalog.object(id)) else { return Ok(()) };
-    let kind = match own.publication() {
+    let Some(descriptor) = object_of(object.oid).and_then(|id| catalog.object(id)) else { return Ok(()) };
+    let kind = match descriptor.publication() {
         _ if catalog.roles().is_superuser(to) => return Ok(()),
         None if object.class == Class::EventTrigger => "an event trigger",
         None if object.class == Class::Subscription => "a subscription",
         _ if catalog.is_superuser() => return Ok(()),
         Some(publication) if publication.all_tables => "a FOR ALL TABLES publication",
-        Some(_) if catalog.listed_schemas(own.id).next().is_some() => "a FOR TABLES IN SCHEMA publication",
+        Some(_) if catalog.listed_schemas(descriptor.id).next().is_some() => "a FOR TABLES IN SCHEMA publication",
         _ => return Ok(()),
     };
     Err(denied(format!("permission denied to change owner of {} \"{}\"", object.class.noun(), object.name))
@@ -250,20 +250,20 @@ pub fn dependents(catalog: &CatalogSnapshot, role: u32) -> Vec<String> {
     protected.sort_by_key(|(object, _)| id_of(object.oid).or(object_of(object.oid)));
     let mut lines = Vec::new();
     for (object, protection) in protected.iter().filter(|(_, protection)| protection.mentions(role)) {
-        let shown = described(catalog, object);
+        let description = described(catalog, object);
         if protection.owner == role {
-            lines.push(format!("owner of {shown}"));
+            lines.push(format!("owner of {description}"));
         } else {
             lines.extend(
-                protection.acl.iter().filter(|acl| acl.mentions(role)).map(|_| format!("privileges for {shown}")),
+                protection.acl.iter().filter(|acl| acl.mentions(role)).map(|_| format!("privileges for {description}")),
             );
             let columns = catalog.columns_with_privileges(object).into_iter();
             let columns =
                 columns.filter(|(number, _)| protection.columns.get(number).is_some_and(|acl| acl.mentions(role)));
-            lines.extend(columns.map(|(_, column)| format!("privileges for column {column} of {shown}")));
+            lines.extend(columns.map(|(_, column)| format!("privileges for column {column} of {description}")));
         }
         let policies = protection.policies.iter().filter(|policy| policy.roles.contains(&role));
-        lines.extend(policies.map(|policy| format!("target of policy {} on {shown}", policy.name)));
+        lines.extend(policies.map(|policy| format!("target of policy {} on {description}", policy.name)));
         for default in protection.defaults.iter().filter(|default| default.role == role || default.acl.mentions(role)) {
             let how = if default.role == role { "owner of" } else { "privileges for" };
             let schema = Some(object.name.as_str()).filter(|_| object.class == Class::Schema);

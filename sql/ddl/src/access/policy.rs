@@ -51,17 +51,20 @@ pub async fn run(
 ) -> SqlResult<Vec<SqlError>> {
     let PolicyStatement { name, action, .. } = statement;
     let skips = matches!(action, PolicyAction::Drop { if_exists: true });
-    let skipped =
-        |what: &str| Ok(vec![SqlError::notice(Severity::Notice, SqlState::SUCCESS, format!("{what}, skipping"))]);
+    let skipped = |description: &str| {
+        Ok(vec![SqlError::notice(Severity::Notice, SqlState::SUCCESS, format!("{description}, skipping"))])
+    };
     let table = match table(&pending.catalog, statement) {
         Err(error) if skips && error.sqlstate == SqlState::UNDEFINED_TABLE => return skipped(&error.message),
         other => other?,
     };
     let object = Securable::table(&table);
     let mut protection = Protection::clone(&pending.catalog.protection(&object));
-    let shown = |name: &str| format!("policy \"{name}\" for table \"{}\"", table.name);
-    let place = |name: &str| protection.policies.iter().position(|known| known.name == name);
-    let taken = |name: &str| Err(SqlError::new(SqlState::DUPLICATE_OBJECT, format!("{} already exists", shown(name))));
+    let describe_policy = |name: &str| format!("policy \"{name}\" for table \"{}\"", table.name);
+    let place = |name: &str| protection.policies.iter().position(|candidate| candidate.name == name);
+    let taken = |name: &str| {
+        Err(SqlError::new(SqlState::DUPLICATE_OBJECT, format!("{} already exists", describe_policy(name))))
+    };
     let mut policy = match (action, place(name)) {
         (PolicyAction::Create { .. }, Some(_)) => return taken(name),
         (PolicyAction::Rename(to), _) if place(to).is_some() => return taken(to),
@@ -79,16 +82,18 @@ pub async fn run(
         (_, None) if skips => {
             return skipped(&format!("policy \"{name}\" for relation \"{}\" does not exist", table.name));
         }
-        (_, None) => return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, format!("{} does not exist", shown(name)))),
+        (_, None) => {
+            return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, format!("{} does not exist", describe_policy(name))));
+        }
     };
     let mut notices = Vec::new();
     match action {
         PolicyAction::Create { clauses, .. } | PolicyAction::Alter(clauses) => {
             check_clauses(&policy, clauses, matches!(action, PolicyAction::Alter(_)))?;
             notices.extend(set_roles(&pending.catalog, &mut policy, clauses)?);
-            for (kept, text) in [(&mut policy.using, &clauses.using), (&mut policy.check, &clauses.check)] {
+            for (condition, text) in [(&mut policy.using, &clauses.using), (&mut policy.check, &clauses.check)] {
                 let Some(text) = text else { continue };
-                let old = kept.replace(keep_condition(gateway, pending, (&table, text), session_snapshot).await?);
+                let old = condition.replace(keep_condition(gateway, pending, (&table, text), session_snapshot).await?);
                 old.into_iter().for_each(|old| pending.drop_object(old));
             }
         }
@@ -139,18 +144,19 @@ async fn keep_condition(
     session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<u32> {
     let name = format!("{CONDITION}{}_", gateway.new_ids(1).await?);
-    let (schema, own) = (quoted(&table.schema), quoted(&table.name));
-    let view = format!("CREATE VIEW {INFORMATION_SCHEMA}.{name} AS SELECT FROM ONLY {schema}.{own} WHERE {text}");
+    let (schema, table_name) = (quoted(&table.schema), quoted(&table.name));
+    let view =
+        format!("CREATE VIEW {INFORMATION_SCHEMA}.{name} AS SELECT FROM ONLY {schema}.{table_name} WHERE {text}");
     object::define(gateway, pending, &view, session_snapshot).await.map_err(|error| {
         let message = error.message.replace("of WHERE", "of POLICY").replace("in WHERE", "in policy expressions");
         error.with_message(message).without_position()
     })?;
-    let made = pending.catalog.named(ObjectKind::View, INFORMATION_SCHEMA, &name).cloned();
-    let made = made.ok_or_else(|| SqlError::internal("the condition of a policy was not kept"))?;
+    let view = pending.catalog.named(ObjectKind::View, INFORMATION_SCHEMA, &name).cloned();
+    let view = view.ok_or_else(|| SqlError::internal("the condition of a policy was not kept"))?;
     pending.put_object(Arc::new(ObjectDescriptor {
         kind: ObjectKind::Condition,
         rule_of: Some(table.id),
-        ..(*made).clone()
+        ..(*view).clone()
     }));
-    Ok(made.id)
+    Ok(view.id)
 }

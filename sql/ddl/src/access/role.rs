@@ -107,16 +107,19 @@ pub async fn run(
 
 /// The memberships that CREATE ROLE grants with IN ROLE, ADMIN and ROLE.
 fn first_memberships(name: &str, options: &RoleOptions) -> [MembershipChange; 3] {
-    let own = vec![RoleName::Named(name.to_owned())];
-    [(&options.member_of, &own, false), (&own, &options.admins, true), (&own, &options.members, false)].map(
-        |(roles, members, admin)| MembershipChange {
-            grants: true,
-            roles: roles.clone(),
-            members: members.clone(),
-            admin,
-            grantor: None,
-        },
-    )
+    let role_names = vec![RoleName::Named(name.to_owned())];
+    [
+        (&options.member_of, &role_names, false),
+        (&role_names, &options.admins, true),
+        (&role_names, &options.members, false),
+    ]
+    .map(|(roles, members, admin)| MembershipChange {
+        grants: true,
+        roles: roles.clone(),
+        members: members.clone(),
+        admin,
+        grantor: None,
+    })
 }
 
 /// Runs ALTER SYSTEM SET or RESET for a setting that applies to all sessions. Fails with 42501 unless the user is a
@@ -162,9 +165,9 @@ fn grant_on_namespaces(
         kv::space::keys::check_name(namespace).map_err(|reason| SqlError::new(SqlState::INVALID_NAME, reason))?;
         for grantee in grantees {
             let role = resolve_grantee(catalog, grantee)?;
-            let known = all.iter().position(|grant| grant.role == role && grant.namespace == *namespace);
+            let position = all.iter().position(|grant| grant.role == role && grant.namespace == *namespace);
             let new = || NamespaceGrant { namespace: namespace.clone(), role, select: false, update: false };
-            let mut grant = known.map_or_else(new, |at| all.remove(at));
+            let mut grant = position.map_or_else(new, |at| all.remove(at));
             grant.select = if select { grants } else { grant.select };
             grant.update = if update { grants } else { grant.update };
             all.extend((grant.select || grant.update).then_some(grant));
@@ -290,15 +293,15 @@ fn set_default(
         refuse(catalog, &[(needs_superuser(name), &format!("permission denied to set parameter \"{name}\""))])?;
     }
     // RESET ALL by a non-superuser keeps the defaults that only a superuser may change.
-    let is_meant = |known: &SettingDefault| {
-        (known.role, known.database) == (role, database)
-            && name.as_ref().is_none_or(|name| name.eq_ignore_ascii_case(&known.name))
-            && (catalog.is_superuser() || !needs_superuser(&known.name))
+    let is_meant = |default: &SettingDefault| {
+        (default.role, default.database) == (role, database)
+            && name.as_ref().is_none_or(|name| name.eq_ignore_ascii_case(&default.name))
+            && (catalog.is_superuser() || !needs_superuser(&default.name))
     };
     match (name.clone().zip(value.clone()), roles.defaults.iter().position(is_meant)) {
         (Some((_, value)), Some(at)) => roles.defaults[at].value = value,
         (Some((name, value)), None) => roles.defaults.push(SettingDefault { role, database, name, value }),
-        (None, _) => roles.defaults.retain(|known| !is_meant(known)),
+        (None, _) => roles.defaults.retain(|default| !is_meant(default)),
     }
     Ok(())
 }
@@ -348,7 +351,7 @@ fn set(
     if options.has_sysid {
         notices.push(notice("SYSID can no longer be specified"));
     }
-    for (requested, kept) in [
+    for (requested, attribute) in [
         (options.superuser, &mut role.superuser),
         (options.inherit, &mut role.inherit),
         (options.create_role, &mut role.create_role),
@@ -357,7 +360,7 @@ fn set(
         (options.replication, &mut role.replication),
         (options.bypass_rls, &mut role.bypass_rls),
     ] {
-        *kept = requested.unwrap_or(*kept);
+        *attribute = requested.unwrap_or(*attribute);
     }
     if let Some(limit) = options.connection_limit {
         if limit < -1 {
@@ -460,8 +463,8 @@ fn drop_role(
         return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message).with_detail(dependents.join("\n")));
     }
     roles.all.retain(|role| role.oid != oid);
-    roles.memberships.retain(|known| known.role != oid && known.member != oid);
-    roles.defaults.retain(|known| known.role != Some(oid));
+    roles.memberships.retain(|membership| membership.role != oid && membership.member != oid);
+    roles.defaults.retain(|default| default.role != Some(oid));
     roles.namespace_grants.retain(|grant| grant.role != oid);
     Ok(())
 }

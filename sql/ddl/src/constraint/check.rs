@@ -19,7 +19,7 @@ pub fn described(
     table: &TableDescriptor,
     clause: CheckClause,
     id: u32,
-    taken: &[String],
+    taken_names: &[String],
 ) -> SqlResult<CheckDescriptor> {
     if has_subquery(&clause.expr) {
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot use subquery in check constraint"));
@@ -35,7 +35,7 @@ pub fn described(
     }
     Expression::check(&expr, &catalog.saying(table, &expr))?;
     let name = match clause.name {
-        Some(name) if taken.contains(&name) => {
+        Some(name) if taken_names.contains(&name) => {
             let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
             return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
         }
@@ -43,7 +43,7 @@ pub fn described(
         None => {
             let mut one = columns.iter();
             let column = one.next().filter(|_| one.next().is_none()).map_or("", String::as_str);
-            catalog.free_name(&table.schema, [&table.name, column], "check", taken)
+            catalog.free_name(&table.schema, [&table.name, column], "check", taken_names)
         }
     };
     Ok(CheckDescriptor { id, name, expr, not_valid: false, no_inherit: clause.no_inherit })

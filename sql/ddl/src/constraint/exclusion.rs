@@ -35,7 +35,8 @@ pub async fn add_declared(
     let mut distinct: Vec<CreateIndex> = Vec::new();
     for constraint in constraints {
         let Constraint::Exclusion(create) = constraint else { continue };
-        let is_same = |known: &CreateIndex| CreateIndex { name: create.name.clone(), ..known.clone() } == **create;
+        let is_same =
+            |existing: &CreateIndex| CreateIndex { name: create.name.clone(), ..existing.clone() } == **create;
         match distinct.iter().position(is_same) {
             Some(at) => distinct[at].name = distinct[at].name.take().or_else(|| create.name.clone()),
             None => distinct.push(CreateIndex::clone(create)),
@@ -137,10 +138,10 @@ fn check_columns(table: &TableDescriptor, create: &CreateIndex) -> SqlResult<()>
 pub(crate) fn resolve(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &mut CreateIndex) -> SqlResult<()> {
     let Some(exclusion) = &create.exclusion else { return Ok(()) };
     for (key, operator) in create.keys.iter_mut().zip(&exclusion.operators) {
-        let of = Expression::described(&key.expr.text, table, catalog)?.0.pg_type.oid();
-        let found = catalog.class_of_key(&create.method, of, key.class.as_ref())?;
-        Element { of, class: found.class, operator }.check()?;
-        index_classes::check_equality(true, found, of)?;
+        let type_oid = Expression::described(&key.expr.text, table, catalog)?.0.pg_type.oid();
+        let found = catalog.class_of_key(&create.method, type_oid, key.class.as_ref())?;
+        Element { of: type_oid, class: found.class, operator }.check()?;
+        index_classes::check_equality(true, found, type_oid)?;
         index_classes::store(key, found);
     }
     match create.predicate.as_deref().map(|text| Expression::described(text, table, catalog)).transpose()? {
@@ -156,9 +157,9 @@ pub(crate) fn resolve(catalog: &CatalogSnapshot, table: &TableDescriptor, create
 pub(crate) fn check_retyped(catalog: &CatalogSnapshot, index: &ExpressionIndex) -> SqlResult<()> {
     let Some(exclusion) = index.exclusion_clause() else { return Ok(()) };
     for ((key, clauses), operator) in index.keys.iter().zip(index.clauses().keys).zip(&exclusion.operators) {
-        let of = key.column_type.pg_type.oid();
-        let class = catalog.class_of_stored_key(index.method(), of, clauses.class.as_ref())?.class;
-        Element { of, class, operator }.check()?;
+        let type_oid = key.column_type.pg_type.oid();
+        let class = catalog.class_of_stored_key(index.method(), type_oid, clauses.class.as_ref())?.class;
+        Element { of: type_oid, class, operator }.check()?;
     }
     Ok(())
 }

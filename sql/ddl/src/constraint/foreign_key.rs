@@ -40,7 +40,7 @@ pub fn described(
     child: &TableDescriptor,
     clause: &ForeignKeyClause,
     id: u32,
-    taken: &[String],
+    taken_names: &[String],
 ) -> SqlResult<ForeignKeyDescriptor> {
     let parent = parent_of(catalog, child, clause)?;
     let columns = positions(child, &clause.columns)?;
@@ -65,9 +65,9 @@ pub fn described(
         let message = "number of referencing and referenced columns for foreign key disagree";
         return Err(SqlError::new(SqlState::INVALID_FOREIGN_KEY, message));
     }
-    let name = named(catalog, child, clause.name.as_ref(), &columns, taken)?;
-    for (own, other) in columns.iter().zip(&referenced) {
-        check_types(&name, (child, *own), (parent, *other))?;
+    let name = named(catalog, child, clause.name.as_ref(), &columns, taken_names)?;
+    for (child_column, other) in columns.iter().zip(&referenced) {
+        check_types(&name, (child, *child_column), (parent, *other))?;
     }
     check_persistence(child, parent)?;
     if columns.iter().any(|at| child.columns[*at].generated.is_some()) {
@@ -95,12 +95,12 @@ fn is_unlogged(table: &TableDescriptor) -> bool {
 
 /// Fails with 42P16 if the rows of `parent` may vanish before those of `child`, or only one table is temporary.
 fn check_persistence(child: &TableDescriptor, parent: &TableDescriptor) -> SqlResult<()> {
-    let (own, allowed, is_allowed) = match (child.is_temporary(), is_unlogged(child)) {
+    let (persistence, allowed, is_allowed) = match (child.is_temporary(), is_unlogged(child)) {
         (true, _) => ("temporary", "temporary", parent.is_temporary()),
         (_, true) => ("unlogged", "permanent or unlogged", !parent.is_temporary()),
         _ => ("permanent", "permanent", !parent.is_temporary() && !is_unlogged(parent)),
     };
-    let message = format!("constraints on {own} tables may reference only {allowed} tables");
+    let message = format!("constraints on {persistence} tables may reference only {allowed} tables");
     if is_allowed { Ok(()) } else { Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message)) }
 }
 
@@ -194,16 +194,16 @@ fn named(
     child: &TableDescriptor,
     explicit_name: Option<&String>,
     columns: &[usize],
-    taken: &[String],
+    taken_names: &[String],
 ) -> SqlResult<String> {
     match explicit_name {
-        Some(name) if child.has_constraint(name) || taken.contains(name) => {
+        Some(name) if child.has_constraint(name) || taken_names.contains(name) => {
             let message = format!("constraint \"{name}\" for relation \"{}\" already exists", child.name);
             Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message))
         }
         Some(name) => Ok(name.clone()),
         None => {
-            let mut taken = taken.to_vec();
+            let mut taken = taken_names.to_vec();
             taken.extend(child.checks.iter().map(|check| check.name.clone()));
             taken.extend(child.foreign_keys.iter().map(|key| key.name.clone()));
             Ok(catalog.free_name(&child.schema, [&child.name, &joined(child, columns)], "fkey", &taken))
@@ -222,7 +222,10 @@ fn is_alike(from: PgType, to: PgType) -> bool {
 pub(crate) fn is_mixed(catalog: &CatalogSnapshot, child: &TableDescriptor, key: &ForeignKeyDescriptor) -> bool {
     let of = |table: &TableDescriptor, at: usize| table.columns[at].column_type.pg_type.below_domains();
     catalog.by_id(key.parent).is_some_and(|parent| {
-        key.columns.iter().zip(&key.referenced).any(|(own, other)| !is_alike(of(child, *own), of(parent, *other)))
+        key.columns
+            .iter()
+            .zip(&key.referenced)
+            .any(|(child_column, other)| !is_alike(of(child, *child_column), of(parent, *other)))
     })
 }
 
@@ -244,14 +247,14 @@ fn converts_exactly(from: PgType, to: PgType) -> bool {
 
 /// Fails with 42804 if the referencing and the referenced column have incompatible types, and with 0A000 if comparing
 /// them rounds or depends on the time zone.
-fn check_types(name: &str, own: (&TableDescriptor, usize), other: (&TableDescriptor, usize)) -> SqlResult<()> {
-    let [own, other] = [own, other].map(|(table, at)| &table.columns[at]);
-    let [a, b] = [own, other].map(|column| column.column_type.pg_type);
+fn check_types(name: &str, child_column: (&TableDescriptor, usize), other: (&TableDescriptor, usize)) -> SqlResult<()> {
+    let [child_column, other] = [child_column, other].map(|(table, at)| &table.columns[at]);
+    let [a, b] = [child_column, other].map(|column| column.column_type.pg_type);
     let [from, to] = [a, b].map(PgType::below_domains);
     if is_alike(from, to) || converts_exactly(from, to) {
         return Ok(());
     }
-    let is_time = |of: PgType| matches!(of, PgType::Date | PgType::Timestamp | PgType::TimestampTz);
+    let is_time = |pg_type: PgType| matches!(pg_type, PgType::Date | PgType::Timestamp | PgType::TimestampTz);
     if (is_time(from) && is_time(to)) || pg::Builtin::cast(from.oid(), (to.oid(), -1), CastContext::Implicit).is_some()
     {
         return Err(SqlError::unsupported(format!("a foreign key from {} to {}", a.sql_name(), b.sql_name())));
@@ -259,7 +262,7 @@ fn check_types(name: &str, own: (&TableDescriptor, usize), other: (&TableDescrip
     let message = format!("foreign key constraint \"{name}\" cannot be implemented");
     Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message).with_detail(format!(
         "Key columns \"{}\" and \"{}\" are of incompatible types: {} and {}.",
-        own.name,
+        child_column.name,
         other.name,
         a.sql_name(),
         b.sql_name()
@@ -314,7 +317,11 @@ pub async fn inherit(
     key: &ForeignKeyDescriptor,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
-    if partition.foreign_keys.iter().any(|own| own.validated && own.is_like((partition, table), key)) {
+    if partition
+        .foreign_keys
+        .iter()
+        .any(|foreign_key| foreign_key.validated && foreign_key.is_like((partition, table), key))
+    {
         return Ok(());
     }
     let columns = positions(partition, &Vec::from_iter(key.columns.iter().map(|at| table.columns[*at].name.clone())))?;
@@ -351,20 +358,20 @@ async fn put(
 pub fn remove(pending: &mut PendingDdl, child: u32, gone: &[u32]) {
     let Some(table) = pending.catalog.by_id(child) else { return };
     let mut new = TableDescriptor { version: table.version + 1, ..(**table).clone() };
-    let (removed, kept) = new.foreign_keys.into_iter().partition(|key| gone.contains(&key.id));
-    new.foreign_keys = kept;
+    let (removed, remaining) = new.foreign_keys.into_iter().partition(|key| gone.contains(&key.id));
+    new.foreign_keys = remaining;
     let removed: Vec<ForeignKeyDescriptor> = removed;
     let parents: BTreeSet<u32> = removed.iter().map(|key| key.parent).collect();
     let lost = |parent: &u32| !new.foreign_keys.iter().any(|key| key.parent == *parent);
     let lost: Vec<u32> = parents.into_iter().filter(lost).collect();
     if lost.contains(&child) {
-        new.family.referrers.retain(|known| *known != child);
+        new.family.referrers.retain(|referrer| *referrer != child);
     }
     pending.put(Arc::new(new));
     for parent in lost.into_iter().filter(|parent| *parent != child) {
         let Some(table) = pending.catalog.by_id(parent) else { continue };
         let mut new = TableDescriptor { version: table.version + 1, ..(**table).clone() };
-        new.family.referrers.retain(|known| *known != child);
+        new.family.referrers.retain(|referrer| *referrer != child);
         pending.put(Arc::new(new));
     }
 }
@@ -413,8 +420,8 @@ pub async fn check_retyped(
         keys.extend(table.foreign_keys.iter().filter(|key| key.columns.contains(&at)).map(|key| (table, key)));
         for (child, key) in keys {
             let Some(parent) = catalog.by_id(key.parent) else { continue };
-            for (own, other) in key.columns.iter().zip(&key.referenced) {
-                check_types(&key.name, (child, *own), (parent, *other))?;
+            for (child_column, other) in key.columns.iter().zip(&key.referenced) {
+                check_types(&key.name, (child, *child_column), (parent, *other))?;
             }
             if key.validated {
                 validate::foreign_key(place, catalog, child, key).await?;

@@ -188,8 +188,8 @@ async fn add_check(
     (not_valid, transaction): (bool, &DdlTransaction<'_>),
 ) -> SqlResult<()> {
     let id = gateway.new_ids(1).await?;
-    let taken: Vec<String> = names_of(table);
-    let described = CheckDescriptor { not_valid, ..check::described(pending, table, clause, id, &taken)? };
+    let taken_names: Vec<String> = names_of(table);
+    let described = CheckDescriptor { not_valid, ..check::described(pending, table, clause, id, &taken_names)? };
     if !not_valid {
         check_rows(gateway, pending, table, (&described, transaction)).await?;
     }
@@ -250,7 +250,10 @@ pub async fn validate(
     }
     validate::foreign_key((gateway, transaction), &pending.catalog, table, key).await?;
     let mut new = TableDescriptor { version: table.version + 1, ..(**table).clone() };
-    new.foreign_keys.iter_mut().filter(|known| known.name == name).for_each(|known| known.validated = true);
+    new.foreign_keys
+        .iter_mut()
+        .filter(|foreign_key| foreign_key.name == name)
+        .for_each(|foreign_key| foreign_key.validated = true);
     pending.put(Arc::new(new));
     Ok(())
 }

@@ -37,16 +37,16 @@ pub async fn add_key(
     let constraint =
         key.name.unwrap_or_else(|| pending.catalog.free_name(&table.schema, [&table.name, ""], "pkey", &[]));
     // Keep all columns except the hidden row id, which is not necessarily the last one.
-    let kept: Vec<usize> = table.visible().map(|(at, _)| at).collect();
-    let place = |at: usize| kept.iter().position(|known| *known == at).unwrap_or_default();
-    let mut new = foreign_key::next(table).with_columns(&kept);
+    let kept_positions: Vec<usize> = table.visible().map(|(at, _)| at).collect();
+    let place = |at: usize| kept_positions.iter().position(|candidate| *candidate == at).unwrap_or_default();
+    let mut new = foreign_key::next(table).with_columns(&kept_positions);
     new.key = key.columns.into_iter().map(place).collect();
     new.key.clone().into_iter().for_each(|at| new.columns[at].nullable = false);
     (new.primary_key, new.hash_shards) = (Some(constraint), key.hash_shards);
     let included = Vec::from_iter(key.included.iter().map(|at| table.columns[*at].id));
     crate::table::hint::of_primary_key(&mut new, &included, &key.hints);
-    crate::table::alter::moved_columns(pending, table, &kept);
-    let sources = kept.into_iter().map(Source::Column).collect();
+    crate::table::alter::moved_columns(pending, table, &kept_positions);
+    let sources = kept_positions.into_iter().map(Source::Column).collect();
     rewrite(gateway, pending, table, Rewrite { new, sources, checks: Vec::new() }, transaction).await
 }
 

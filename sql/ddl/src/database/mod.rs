@@ -113,9 +113,9 @@ fn rename(pending: &mut PendingDdl, name: &str, to: &str) -> SqlResult<()> {
     }
     let database = changed(&pending.catalog, name)?;
     check_free(&pending.catalog, to)?;
-    let known = pending.catalog.object(database.id).cloned().ok_or_else(|| missing(name))?;
-    let version = known.version + 1;
-    pending.put_object(Arc::new(ObjectDescriptor { name: to.to_owned(), version, ..(*known).clone() }));
+    let object = pending.catalog.object(database.id).cloned().ok_or_else(|| missing(name))?;
+    let version = object.version + 1;
+    pending.put_object(Arc::new(ObjectDescriptor { name: to.to_owned(), version, ..(*object).clone() }));
     Ok(())
 }
 
@@ -123,9 +123,9 @@ fn rename(pending: &mut PendingDdl, name: &str, to: &str) -> SqlResult<()> {
 fn mark_template(pending: &mut PendingDdl, database: &Database, is_template: bool) -> SqlResult<()> {
     if database.is_template != is_template {
         let built_in = || SqlError::unsupported(format!("a change of IS_TEMPLATE of the database {}", database.name));
-        let known =
+        let object =
             pending.catalog.object(database.id).filter(|_| !database.is_fixed()).cloned().ok_or_else(built_in)?;
-        let mut new = ObjectDescriptor { version: known.version + 1, ..(*known).clone() };
+        let mut new = ObjectDescriptor { version: object.version + 1, ..(*object).clone() };
         new.others.retain(|mark| mark != catalog::database::IS_TEMPLATE);
         new.others.extend(is_template.then(|| catalog::database::IS_TEMPLATE.to_owned()));
         pending.put_object(Arc::new(new));
@@ -177,12 +177,12 @@ pub fn template(catalog: &CatalogSnapshot, name: Option<&str>) -> SqlResult<Data
 /// Fails with 22023 if a new database would order or compare the texts in its template otherwise than the template.
 fn check_locale(all: &CatalogSnapshot, template: &Database, locale: &DatabaseLocale) -> SqlResult<()> {
     let (inherited, contents) = (all.database_locale(template.id), all.of_database(template.id));
-    let is_empty =
-        contents.tables().next().is_none() && contents.of_kind(ObjectKind::Type).all(|own| own.extension.is_some());
+    let is_empty = contents.tables().next().is_none()
+        && contents.of_kind(ObjectKind::Type).all(|object| object.extension.is_some());
     if is_empty || locale.collation()? == inherited.collation()? {
         return Ok(());
     }
-    let provider = |own: &DatabaseLocale| if own.icu.is_some() { "icu" } else { "libc" };
+    let provider = |locale: &DatabaseLocale| if locale.icu.is_some() { "icu" } else { "libc" };
     let (what, new, old) = match (&locale.icu, &inherited.icu) {
         (Some(new), Some(old)) => ("ICU locale", new.as_str(), old.as_str()),
         (None, None) if locale.collate == inherited.collate => ("LC_CTYPE", &*locale.ctype, &*inherited.ctype),
@@ -209,19 +209,19 @@ fn changed(catalog: &CatalogSnapshot, name: &str) -> SqlResult<Database> {
 
 /// Drops a database with all its contents. The caller has made sure that no session uses it.
 fn drop(pending: &mut PendingDdl, all: &CatalogSnapshot, database: u32) {
-    let own = all.of_database(database);
+    let database_catalog = all.of_database(database);
     let changes = &mut pending.changes;
     changes.garbage.push(catalog::large_object::storage_id(database));
-    for table in own.tables().filter_map(|table| all.by_id(table.id)) {
+    for table in database_catalog.tables().filter_map(|table| all.by_id(table.id)) {
         changes.expected.insert(table.id, table.version);
         changes.garbage.push(table.storage_id);
         changes.dropped.push(Arc::clone(table));
     }
-    for sequence in own.sequences() {
+    for sequence in database_catalog.sequences() {
         changes.ended_values.push(sequence.value_id);
         changes.dropped_sequences.push(sequence.id);
     }
-    let objects = own.objects().filter(|object| object.kind != ObjectKind::Database);
+    let objects = database_catalog.objects().filter(|object| object.kind != ObjectKind::Database);
     changes.dropped_objects.extend(objects.map(|object| object.id));
     pending.drop_object(database);
     limit_connections(pending, database, Some(-1));

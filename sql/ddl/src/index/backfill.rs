@@ -120,9 +120,9 @@ impl BackfillScan {
             reader.scan(ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() }).untracked();
         let columns = &index.descriptor.columns;
         let is_wanted = |at: usize| index.labels().is_some() || columns.iter().any(|column| column.at == at);
-        let wanted = (0..table.columns.len()).map(is_wanted).collect();
+        let wanted_columns = (0..table.columns.len()).map(is_wanted).collect();
         let (rows, row) = (TableCodec::new(table), vec![Datum::Null; table.columns.len()]);
-        BackfillScan { rows, index, wanted, row, scan }
+        BackfillScan { rows, index, wanted: wanted_columns, row, scan }
     }
 
     /// Scans the next batch of rows and returns their index entries; `None` at the end of the table.
@@ -150,7 +150,7 @@ pub async fn beside_writers(
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
     let target = Target::new(Arc::clone(table));
-    let Some(codec) = target.indexes.iter().find(|known| known.descriptor.id == index) else { return Ok(()) };
+    let Some(codec) = target.indexes.iter().find(|candidate| candidate.descriptor.id == index) else { return Ok(()) };
     let (rebuild, mut rest) =
         (Rebuild { target: &target, index: codec, evaluator: transaction.evaluator }, table.rows());
     let clock = &gateway.config().clock;

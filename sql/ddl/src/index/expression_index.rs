@@ -47,8 +47,8 @@ pub fn is_expression_index(create: &CreateIndex, table: &TableDescriptor) -> boo
 /// Returns the index's access method. Fails with 42704 if neither PostgreSQL nor an installed extension has it.
 pub(crate) fn access_method(catalog: &CatalogSnapshot, create: &CreateIndex) -> SqlResult<String> {
     let method = create.method.clone();
-    let installed = catalog.of_kind(pg::ObjectKind::Extension).filter_map(|known| pg::extensions::named(&known.name));
-    let is_added = installed.flat_map(|known| known.methods).any(|(name, _)| *name == method);
+    let installed = catalog.of_kind(pg::ObjectKind::Extension).filter_map(|object| pg::extensions::named(&object.name));
+    let is_added = installed.flat_map(|extension| extension.methods).any(|(name, _)| *name == method);
     if !is_added && !["btree", "hash", "gin", "gist", "brin", "spgist"].contains(&method.as_str()) {
         let message = format!("access method \"{method}\" does not exist");
         return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
@@ -81,14 +81,14 @@ async fn build_graphs(gateway: &Gateway, codec: &IndexCodec, transaction: &DdlTr
 
 /// Formats a parameter list after `prefix`, as PostgreSQL shows it. An empty list gives an empty string.
 fn parameters(prefix: &str, list: &[Parameter]) -> String {
-    let shown = |(name, value): &Parameter| match value.as_deref().unwrap_or_default() {
+    let format_parameter = |(name, value): &Parameter| match value.as_deref().unwrap_or_default() {
         word if quoted(word) == word => format!("{}={word}", quoted(name)),
         other => format!("{}='{}'", quoted(name), other.replace('\'', "''")),
     };
     if list.is_empty() {
         String::new()
     } else {
-        format!("{prefix} ({})", Vec::from_iter(list.iter().map(shown)).join(", "))
+        format!("{prefix} ({})", Vec::from_iter(list.iter().map(format_parameter)).join(", "))
     }
 }
 
@@ -127,7 +127,7 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
     let method = access_method(catalog, create)?;
     crate::table::hint::check_method(create)?;
     let immutable = |text: &str, part: &str| immutable_type(catalog, table, text, part);
-    let (mut keys, mut shown, mut parts) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut keys, mut key_texts, mut parts) = (Vec::new(), Vec::new(), Vec::new());
     for key in &create.keys {
         let (text, label) = match key.column() {
             Some(name) => {
@@ -139,8 +139,8 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
             }
             None => {
                 let text = key.expr.text.clone();
-                let own = pg::column_name(&catalog.without_aliases(&text)).unwrap_or_else(|| "expr".to_owned());
-                index::push_name_part(&mut parts, &own);
+                let column_name = pg::column_name(&catalog.without_aliases(&text)).unwrap_or_else(|| "expr".to_owned());
+                index::push_name_part(&mut parts, &column_name);
                 let label = if key.expr.form == ExpressionForm::Call { text.clone() } else { format!("({text})") };
                 (text, label)
             }
@@ -152,11 +152,11 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
         }
         let class = operator_class(key);
         let order = order_words(key.descending, key.nulls_first);
-        shown.push(format!("{label}{class}{order}"));
+        key_texts.push(format!("{label}{class}{order}"));
         // Some types are indexed by a sort key, because their stored bytes do not sort correctly. A sort key cannot be
         // decoded, so unique indexes never use one: their duplicate-key errors must show the value.
-        let of = column_type.pg_type;
-        let by_sort_key = !create.unique && (of.is_array() || !pg::keys::is_bytewise(of.oid()));
+        let pg_type = column_type.pg_type;
+        let by_sort_key = !create.unique && (pg_type.is_array() || !pg::keys::is_bytewise(pg_type.oid()));
         let order =
             KeyOrder { descending: key.descending, nulls_first: key.nulls_first, by_sort_key, has_key_prefix: true };
         keys.push(IndexExpression { expr: text, column_type, order });
@@ -172,7 +172,7 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
         }
         None => catalog.free_name(&table.schema, [&table.name, &parts.join("_")], "idx", &[]),
     };
-    let definition = definition(table, create, [&name, &method, &shown.join(", ")]);
+    let definition = definition(table, create, [&name, &method, &key_texts.join(", ")]);
     // Make sure that the definition parses, because later schema changes parse it again.
     pg::parse(&definition).map_err(|_| SqlError::unsupported("this form of an index key"))?;
     let nulls_distinct = !create.nulls_not_distinct;
@@ -215,7 +215,8 @@ async fn has_class_terms(gateway: &Gateway, create: &CreateIndex, index: &Expres
         return Ok(create.method != "btree");
     }
     let mut types = index.keys.iter().map(|key| key.column_type.pg_type.oid());
-    let has_range_or_path = types.any(|of| pg::extents::is_range(of) || pg::eval::class_terms::is_path(of));
+    let has_range_or_path =
+        types.any(|type_oid| pg::extents::is_range(type_oid) || pg::eval::class_terms::is_path(type_oid));
     let is_useful = (has_range_or_path && matches!(create.method.as_str(), "gist" | "spgist"))
         || create
             .keys

@@ -45,8 +45,8 @@ pub(crate) fn store(key: &mut IndexKey, found: KeyClass<'_>) {
 }
 
 /// Fails with 0A000 for a unique index whose class has another equality than the key's type `of`.
-pub(crate) fn check_equality(is_unique: bool, found: KeyClass<'_>, of: u32) -> SqlResult<()> {
-    match is_unique && found.class.changes_equality(of) {
+pub(crate) fn check_equality(is_unique: bool, found: KeyClass<'_>, type_oid: u32) -> SqlResult<()> {
+    match is_unique && found.class.changes_equality(type_oid) {
         true => {
             Err(SqlError::unsupported(format!("uniqueness by the equality of operator class {}", found.class.name)))
         }
@@ -58,14 +58,18 @@ pub(crate) fn check_equality(is_unique: bool, found: KeyClass<'_>, of: u32) -> S
 /// if a class does not accept the new type, and with 42704 if that has no default class.
 pub(crate) fn check_retyped(catalog: &CatalogSnapshot, table: &TableDescriptor, at: usize) -> SqlResult<()> {
     for index in indexes::of(table) {
-        let method = index.on_expressions.map_or("btree", |own| own.method());
+        let method = index.on_expressions.map_or("btree", |expression_index| expression_index.method());
         for (place, column) in index.columns.iter().enumerate() {
-            let computed = index.on_expressions.and_then(|own| own.keys.get(place));
+            let computed = index.on_expressions.and_then(|expression_index| expression_index.keys.get(place));
             let is_affected = column.number == table.columns[at].id
                 || computed.is_some_and(|key| pg::binding::columns_of(&key.expr).contains(&table.columns[at].name));
             if let Some(key) = column.key.as_ref().filter(|_| is_affected) {
-                let of = column.column_type.pg_type.oid();
-                check_equality(index.unique, catalog.class_of_stored_key(method, of, key.class.as_ref())?, of)?;
+                let type_oid = column.column_type.pg_type.oid();
+                check_equality(
+                    index.unique,
+                    catalog.class_of_stored_key(method, type_oid, key.class.as_ref())?,
+                    type_oid,
+                )?;
             }
         }
     }

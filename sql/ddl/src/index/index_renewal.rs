@@ -44,21 +44,21 @@ pub(crate) async fn run(
     let members = before.descendants(id);
     for table in members.iter().copied() {
         let links = index_links(&before, table);
-        for own in table.index_ids().into_iter().filter(|own| reads(table, *own, &columns)) {
-            if table.annotation(AnnotationKind::IndexColumnNames, own).is_some() {
+        for index_id in table.index_ids().into_iter().filter(|index_id| reads(table, *index_id, &columns)) {
+            if table.annotation(AnnotationKind::IndexColumnNames, index_id).is_some() {
                 let now = current(pending, table.id)?;
-                change(pending, &now, |new| new.annotate(AnnotationKind::IndexColumnNames, own, None));
+                change(pending, &now, |new| new.annotate(AnnotationKind::IndexColumnNames, index_id, None));
             }
-            if table.family.partitioned_by.is_some() && links.iter().all(|link| link.own != own) {
-                roots.push((table, own));
+            if table.family.partitioned_by.is_some() && links.iter().all(|link| link.own != index_id) {
+                roots.push((table, index_id));
             }
         }
     }
     for (root, above) in roots.iter().copied() {
         let mut dropped = Vec::new();
-        for (partition, own) in index_tree(&before, root, above).into_iter().skip(1) {
+        for (partition, index_id) in index_tree(&before, root, above).into_iter().skip(1) {
             let is_orphan = before.partitioned(partition).is_some_and(|parent| dropped.contains(&parent.id));
-            if release(pending, (partition, own), (&**root, above), is_orphan)? {
+            if release(pending, (partition, index_id), (&**root, above), is_orphan)? {
                 dropped.push(partition);
             }
         }
@@ -74,8 +74,9 @@ pub(crate) async fn run(
 fn reads(table: &TableDescriptor, id: u32, columns: &[&str]) -> bool {
     let Some(index) = described(table, id) else { return false };
     let is_named = |name: &String| columns.contains(&name.as_str());
-    let mut texts =
-        index.on_expressions.into_iter().flat_map(|own| own.keys.iter().map(|key| &key.expr).chain(&own.predicate));
+    let mut texts = index.on_expressions.into_iter().flat_map(|expression_index| {
+        expression_index.keys.iter().map(|key| &key.expr).chain(&expression_index.predicate)
+    });
     index.columns.iter().any(|column| column.number != 0 && is_named(&column.name))
         || texts.any(|text| table.read_by(text).into_iter().any(|at| is_named(&table.columns[at].name)))
 }
@@ -90,8 +91,9 @@ fn notes(catalog: &CatalogSnapshot, table: &TableDescriptor, oid: u32) -> Vec<(u
 fn options(table: &TableDescriptor, id: u32) -> Option<(Vec<[bool; 2]>, Vec<String>)> {
     let index = described(table, id)?;
     let keys = index.columns.iter().filter_map(|column| column.key.as_ref());
-    let parameters =
-        index.on_expressions.map_or_else(|| index_parameters(table, index.oid), |own| own.clauses().parameters);
+    let parameters = index
+        .on_expressions
+        .map_or_else(|| index_parameters(table, index.oid), |expression_index| expression_index.clauses().parameters);
     Some((keys.map(|key| [key.descending, key.nulls_first]).collect(), parameters))
 }
 
@@ -100,25 +102,25 @@ fn options(table: &TableDescriptor, id: u32) -> Option<(Vec<[bool; 2]>, Vec<Stri
 /// one below it. Returns whether it was dropped.
 fn release(
     pending: &mut PendingDdl,
-    (partition, own): (u32, u32),
+    (partition, index_id): (u32, u32),
     (root, above): (&TableDescriptor, u32),
     is_orphan: bool,
 ) -> SqlResult<bool> {
     let (catalog, table) = (Arc::clone(&pending.catalog), current(pending, partition)?);
-    let Some(name) = described(&table, own).map(|index| index.name.to_owned()) else { return Ok(false) };
-    let oid = oids::index(&table, own);
-    for subject in [oid, oids::key_constraint(&table, own)] {
+    let Some(name) = described(&table, index_id).map(|index| index.name.to_owned()) else { return Ok(false) };
+    let oid = oids::index(&table, index_id);
+    for subject in [oid, oids::key_constraint(&table, index_id)] {
         notes(&catalog, &table, subject).into_iter().for_each(|(id, _)| pending.drop_object(id));
     }
-    let is_needed = |(id, own): (u32, u32)| {
+    let is_needed = |(id, index_id): (u32, u32)| {
         let is_referenced =
-            |table: &Table| catalog.keys_on(table).iter().any(|(_, key)| (key.parent, key.index) == (id, own));
-        catalog.by_id(id).is_some_and(|table| table.is_key_index(own) || is_referenced(table))
+            |table: &Table| catalog.keys_on(table).iter().any(|(_, key)| (key.parent, key.index) == (id, index_id));
+        catalog.by_id(id).is_some_and(|table| table.is_key_index(index_id) || is_referenced(table))
     };
-    let differs = is_orphan || !table.is_valid_index(own) || options(&table, own) != options(root, above);
-    if differs && !index_tree(&catalog, &table, own).into_iter().any(is_needed) {
-        match table.indexes.iter().any(|index| index.id == own) {
-            true => index::remove(pending, &table, own),
+    let differs = is_orphan || !table.is_valid_index(index_id) || options(&table, index_id) != options(root, above);
+    if differs && !index_tree(&catalog, &table, index_id).into_iter().any(is_needed) {
+        match table.indexes.iter().any(|index| index.id == index_id) {
+            true => index::remove(pending, &table, index_id),
             false => expression_index::remove(pending, &table, &name),
         }
         return Ok(true);
@@ -126,9 +128,9 @@ fn release(
     let parameters =
         |id: u32| if id == PRIMARY_INDEX { AnnotationKind::KeyParameters } else { AnnotationKind::Parameters };
     change(pending, &table, |new| {
-        new.annotate(parameters(own), own, root.annotation(parameters(above), above).map(str::to_owned));
+        new.annotate(parameters(index_id), index_id, root.annotation(parameters(above), above).map(str::to_owned));
         new.annotate(AnnotationKind::IndexStatistics, oid, None);
-        new.annotate(AnnotationKind::InheritedIndex, own, table.stored_index_links().map(|_| String::new()));
+        new.annotate(AnnotationKind::InheritedIndex, index_id, table.stored_index_links().map(|_| String::new()));
         // As after DROP INDEX, the replica identity stays USING INDEX, without an index.
         for (kind, none) in [(AnnotationKind::Cluster, None), (AnnotationKind::ReplicaIdentity, Some("i".to_owned()))] {
             if table.annotation(kind, WHOLE) == Some(oid.to_string().as_str()) {
@@ -153,21 +155,22 @@ fn renew<'a>(
         let parent = current(pending, parent)?;
         for id in parent.family.children.iter().copied() {
             let table = current(pending, id)?;
-            let own = match rename_copy(pending, &table, &parent, above)? {
-                Some(own) => own,
+            let index_id = match rename_copy(pending, &table, &parent, above)? {
+                Some(index_id) => index_id,
                 None => {
-                    let own = Box::pin(copy(place, pending, &table, &parent, above)).await?;
+                    let index_id = Box::pin(copy(place, pending, &table, &parent, above)).await?;
                     check_keys(pending, id)?;
                     let table = current(pending, id)?;
-                    add_link(pending, &table, IndexLink { own, above }, true);
-                    own
+                    add_link(pending, &table, IndexLink { own: index_id, above }, true);
+                    index_id
                 }
             };
             if let Some(text) = comment {
-                let (subject, note) = (Address::relation(oids::index(&table, own)), place.gateway.new_ids(1).await?);
+                let (subject, note) =
+                    (Address::relation(oids::index(&table, index_id)), place.gateway.new_ids(1).await?);
                 comment::put(pending, note, (subject, Securable::table(&table)), text.to_owned())?;
             }
-            renew(place, pending, (id, own), comment).await?;
+            renew(place, pending, (id, index_id), comment).await?;
         }
         if parent.annotation(AnnotationKind::IncompleteIndex, above).is_some() {
             let parent = current(pending, parent.id)?;

@@ -96,7 +96,7 @@ fn plain(key: &IndexKey) -> SqlResult<String> {
 }
 
 /// Returns the positions of the named key columns. `why` is inserted into the message of error 42703.
-fn positions(names: &[String], columns: &[ColumnDescriptor], why: &str) -> SqlResult<Vec<usize>> {
+fn positions(names: &[String], columns: &[ColumnDescriptor], reason: &str) -> SqlResult<Vec<usize>> {
     if names.len() > MAX_KEY_COLUMNS {
         let message = format!("cannot use more than {MAX_KEY_COLUMNS} columns in an index");
         return Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, message));
@@ -105,7 +105,7 @@ fn positions(names: &[String], columns: &[ColumnDescriptor], why: &str) -> SqlRe
     for name in names {
         let at = columns.iter().position(|column| column.name == *name && !column.hidden);
         let at = at.ok_or_else(|| {
-            let message = format!("column \"{name}\" {why} does not exist").replace("  ", " ");
+            let message = format!("column \"{name}\" {reason} does not exist").replace("  ", " ");
             SqlError::new(SqlState::UNDEFINED_COLUMN, message)
         })?;
         crate::table::column::indexable(&columns[at])?;
@@ -144,13 +144,13 @@ pub fn unique_index(
     table: &TableDescriptor,
     unique: UniqueClause,
     id: u32,
-    taken: &[String],
+    taken_names: &[String],
 ) -> SqlResult<IndexDescriptor> {
     let named = unique
         .name
-        .or_else(|| unique.primary.then(|| catalog.free_name(&table.schema, [&table.name, ""], "pkey", taken)));
+        .or_else(|| unique.primary.then(|| catalog.free_name(&table.schema, [&table.name, ""], "pkey", taken_names)));
     let name = match named {
-        Some(name) if catalog.has_relation(&table.schema, &name) || taken.contains(&name) => {
+        Some(name) if catalog.has_relation(&table.schema, &name) || taken_names.contains(&name) => {
             return Err(store::duplicate_relation(&name));
         }
         Some(name) if table.has_constraint(&name) => {
@@ -162,7 +162,7 @@ pub fn unique_index(
             &table.schema,
             [&table.name, &joined(table, &[&unique.columns[..], &unique.included].concat())],
             "key",
-            taken,
+            taken_names,
         ),
     };
     let column = |at| IndexColumn { at, descending: false, nulls_first: false };
@@ -488,7 +488,7 @@ pub fn not_created(error: SqlError) -> SqlError {
 /// Removes an index from a table, and schedules its entries for deletion.
 pub fn remove(pending: &mut PendingDdl, table: &Table, index: u32) {
     let mut new = (**table).clone();
-    new.indexes.retain(|known| known.id != index);
+    new.indexes.retain(|candidate| candidate.id != index);
     new.version += 1;
     pending.discard_index((table.storage_id, index));
     pending.put(Arc::new(new));

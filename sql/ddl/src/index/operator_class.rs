@@ -39,12 +39,12 @@ pub(crate) async fn run(
     // The family of a new class gets a new version, so that a concurrent change of its members conflicts.
     let used = names.object(id + 1).map(|class| class.objects).unwrap_or_default();
     let mut changed = BTreeSet::new();
-    for own in existing.into_iter().chain([id, id + 1]) {
-        if store(pending, &names, own, used.contains(&own))? {
-            changed.insert(own);
+    for object_id in existing.into_iter().chain([id, id + 1]) {
+        if store(pending, &names, object_id, used.contains(&object_id))? {
+            changed.insert(object_id);
         }
     }
-    changed.iter().try_for_each(|own| analyzer_catalog::about(*own, &pending.catalog).map(drop))?;
+    changed.iter().try_for_each(|object_id| analyzer_catalog::about(*object_id, &pending.catalog).map(drop))?;
     check_partition_keys(&pending.catalog, &changed)
 }
 

@@ -65,7 +65,7 @@ impl Rebuild<'_> {
     }
 
     /// Rebuilds the index while others write, and makes it valid. `holder` has the table's SHARE UPDATE EXCLUSIVE lock.
-    pub async fn concurrently(self, gateway: &Gateway, holder: &Txn, ask: &TableLockRequest) -> SqlResult<()> {
+    pub async fn concurrently(self, gateway: &Gateway, holder: &Txn, request: &TableLockRequest) -> SqlResult<()> {
         let (table, index) = (self.target.table.id, &self.index.descriptor);
         if index.public {
             return self.beside_writers(gateway).await;
@@ -82,7 +82,7 @@ impl Rebuild<'_> {
             version = Some(changed.version);
             gateway.publish(catalog_version).await?;
             if !public {
-                gateway.writers_ended(table, Some(holder), ask).await?;
+                gateway.writers_ended(table, Some(holder), request).await?;
             }
         }
         Ok(())

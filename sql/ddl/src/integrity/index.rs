@@ -106,11 +106,11 @@ impl IndexComparison<'_> {
         for (entries, row_keys) in entries.chunks(FETCHED_ROWS).zip(row_keys.chunks(FETCHED_ROWS)) {
             let rows = self.txn.get_many(row_keys).await?;
             for (((key, value), row_key), row) in entries.iter().zip(row_keys).zip(rows) {
-                let own =
+                let entries =
                     row.map(|row| self.index.entries(&self.rows.decode(row_key, &row)?, row_key, &self.evaluator));
                 let is_own = |entry: &Entry| (&entry.key, &entry.value) == (key, value);
                 // If computing the row's entries fails, do not call this entry dangling. The row's check reports that.
-                if own.is_none_or(|own| own.is_ok_and(|own| !own.iter().any(is_own))) {
+                if entries.is_none_or(|entries| entries.is_ok_and(|entries| !entries.iter().any(is_own))) {
                     dangling.push(key.clone());
                 }
             }

@@ -172,13 +172,14 @@ impl TableCheck<'_> {
         for (key, value) in batch {
             let has_key = |row: &[Datum]| self.target.table.key.iter().all(|at| !row[*at].is_null());
             match codec.decode(&key, &value) {
-                Ok(row) if has_key(&row) && codec.key(&row).is_ok_and(|own| own == key) => {
+                Ok(row) if has_key(&row) && codec.key(&row).is_ok_and(|encoded_key| encoded_key == key) => {
                     keys.push(key);
                     rows.push(row);
                 }
                 decoded => {
-                    let why = decoded.err().map_or("its values have another key".into(), |error| error.message.clone());
-                    self.report(FaultKind::CorruptRow, None, format!("Row at key {key:x}: {why}."));
+                    let reason =
+                        decoded.err().map_or("its values have another key".into(), |error| error.message.clone());
+                    self.report(FaultKind::CorruptRow, None, format!("Row at key {key:x}: {reason}."));
                 }
             }
         }
@@ -190,7 +191,9 @@ impl TableCheck<'_> {
         for (violation, error) in target.violations(row, &evaluator) {
             let (kind, part) = match violation {
                 Violation::NotNull(at) => (FaultKind::NotNull, Some(table.columns[at].name.as_str())),
-                Violation::Check(name) if table.checks.iter().any(|own| own.name == name && own.not_valid) => continue,
+                Violation::Check(name) if table.checks.iter().any(|check| check.name == name && check.not_valid) => {
+                    continue;
+                }
                 Violation::Check(name) => (FaultKind::Check, Some(name)),
                 Violation::Partition => (FaultKind::Partition, None),
             };

@@ -34,17 +34,17 @@ pub fn columns(catalog: &CatalogSnapshot, id: u32) -> impl Iterator<Item = (&Tab
     let is_unused =
         catalog.by_id(id).is_some() && !pg::types::is_stored_row_type(pg::oids::row_type(pg::oids::oid_of(id)));
     catalog.tables().take(if is_unused { 0 } else { usize::MAX }).flat_map(move |table| {
-        let own = table
+        let columns = table
             .visible()
             .filter(move |(_, column)| catalog.parts_of_type(column.column_type.pg_type.oid()).contains(&id));
-        own.map(move |(at, _)| (table, at))
+        columns.map(move |(at, _)| (table, at))
     })
 }
 
 /// Returns whether the column at position `at` has the domain `id` as its type, or a domain over it.
 fn is_of_domain(table: &Table, at: usize, id: u32) -> bool {
-    let own = pg::types::row(table.columns[at].column_type.pg_type.oid());
-    let bases = std::iter::successors(own, |row| pg::types::row(row.base));
+    let type_row = pg::types::row(table.columns[at].column_type.pg_type.oid());
+    let bases = std::iter::successors(type_row, |row| pg::types::row(row.base));
     bases.take_while(|row| row.kind == b'd').any(|row| object_of(row.oid) == Some(id))
 }
 
@@ -108,7 +108,7 @@ pub async fn alter(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterD
     let defined = defined
         .map_err(|error| SqlError::from(error.clone()).with_message(error.message().replace(&name, &old.name)))?;
     crate::access::authorize::definition(&pending.catalog, &defined, (id, &names))?;
-    let made =
+    let objects =
         names.bind_object(id, &[(parsed.text(), &session_snapshot)], &names, binding::RenameMode::References)?.object;
     let before = analyzer_catalog::about(old.id, &pending.catalog)?;
     let further = before.after_domain_definition(old.id, alter)?;
@@ -129,8 +129,8 @@ pub async fn alter(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterD
         statements: std::iter::once(create(&old.name)).chain(further).collect(),
         is_bound: true,
         version: old.version + 1,
-        tables: made.tables,
-        objects: made.objects,
+        tables: objects.tables,
+        objects: objects.objects,
         ..ObjectDescriptor::clone(&old)
     }));
     object::check_apart(&pending.catalog, &[old.id])?;

@@ -33,25 +33,26 @@ pub async fn run(
         check_unused(&catalog, Class::EventTrigger, name)?;
         let objects = vec![trigger_function(&catalog, function)?];
         let (event, tags) = (event.name().to_owned(), tags.clone());
-        let own = Properties::EventTrigger(EventTrigger { event, tags, enabled: b'O'.into(), comment: String::new() });
+        let properties =
+            Properties::EventTrigger(EventTrigger { event, tags, enabled: b'O'.into(), comment: String::new() });
         let id = gateway.new_ids(1).await?;
-        let object = ObjectDescriptor::with_properties(id, ObjectKind::EventTrigger, name.clone(), Some(own));
+        let object = ObjectDescriptor::with_properties(id, ObjectKind::EventTrigger, name.clone(), Some(properties));
         pending.put_object(Arc::new(ObjectDescriptor { objects, ..object }));
         return Ok(statement.tag());
     }
     let object = catalog.unqualified(Class::EventTrigger, name)?;
     Securable::object(object).iter().try_for_each(|found| catalog.check_owner(found))?;
-    let (mut own, mut name) = (object.event_trigger().cloned().unwrap_or_default(), name.clone());
+    let (mut trigger, mut name) = (object.event_trigger().cloned().unwrap_or_default(), name.clone());
     match &statement.action {
         EventTriggerAction::Create { .. } => {}
-        EventTriggerAction::Enable(letter) => own.enabled = u32::from(*letter),
-        EventTriggerAction::Comment(text) => own.comment.clone_from(text),
+        EventTriggerAction::Enable(letter) => trigger.enabled = u32::from(*letter),
+        EventTriggerAction::Comment(text) => trigger.comment.clone_from(text),
         EventTriggerAction::Rename(new) => {
             check_unused(&catalog, Class::EventTrigger, new)?;
             name.clone_from(new);
         }
     }
-    pending.put_object(Arc::new(ObjectDescriptor { name, ..object.changed(Properties::EventTrigger(own)) }));
+    pending.put_object(Arc::new(ObjectDescriptor { name, ..object.changed(Properties::EventTrigger(trigger)) }));
     Ok(statement.tag())
 }
 
@@ -75,10 +76,10 @@ fn wrong_result(function: &[String]) -> SqlError {
 /// Returns the ids of the functions that an event of the command `tag` calls, in the order of their triggers' names.
 pub fn functions(catalog: &CatalogSnapshot, event: DdlEvent, tag: &str) -> Vec<u32> {
     let letters = [b'A', if catalog.searched().actor.replica { b'R' } else { b'O' }].map(u32::from);
-    let fires = |own: &EventTrigger| {
-        own.event == event.name()
-            && letters.contains(&own.enabled)
-            && (own.tags.is_empty() || own.tags.iter().any(|listed| listed == tag))
+    let fires = |trigger: &EventTrigger| {
+        trigger.event == event.name()
+            && letters.contains(&trigger.enabled)
+            && (trigger.tags.is_empty() || trigger.tags.iter().any(|listed| listed == tag))
     };
     let all = catalog.of_kind(ObjectKind::EventTrigger);
     let mut triggers = Vec::from_iter(all.filter(|object| object.event_trigger().is_some_and(fires)));

@@ -57,12 +57,12 @@ pub(crate) fn resolve(catalog: &CatalogSnapshot, name: &str) -> SqlResult<(Objec
     if name == LANGUAGE {
         return Err(SqlError::unsupported(format!("a change of the extension {LANGUAGE}")));
     }
-    let found = catalog.of_kind(pg::ObjectKind::Extension).find(|known| known.name == name).cloned();
+    let found = catalog.of_kind(pg::ObjectKind::Extension).find(|candidate| candidate.name == name).cloned();
     let found = found.and_then(|object| Some((object, pg::extensions::named(name)?)));
     let missing = || SqlError::new(SqlState::UNDEFINED_OBJECT, format!("extension \"{name}\" does not exist"));
-    let (object, known) = found.ok_or_else(missing)?;
+    let (object, extension) = found.ok_or_else(missing)?;
     Securable::object(&object).iter().try_for_each(|extension| catalog.check_owner(extension))?;
-    Ok((object, known))
+    Ok((object, extension))
 }
 
 fn check_version(extension: &Extension, version: Option<&str>) -> SqlResult<()> {
@@ -103,7 +103,7 @@ async fn create(
     session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
     let name = &create.name;
-    if name == LANGUAGE || pending.catalog.of_kind(pg::ObjectKind::Extension).any(|known| known.name == *name) {
+    if name == LANGUAGE || pending.catalog.of_kind(pg::ObjectKind::Extension).any(|candidate| candidate.name == *name) {
         let message = format!("extension \"{name}\" already exists");
         return match create.if_not_exists {
             true => Ok(vec![notice(SqlState::DUPLICATE_OBJECT, format!("{message}, skipping"))]),
@@ -112,10 +112,10 @@ async fn create(
     }
     let schema = schema_for(&pending.catalog, create, session_snapshot)?;
     let Some(extension) = pg::extensions::named(name) else {
-        let known: Vec<&str> = pg::extensions::ALL.iter().map(|known| known.name).collect();
+        let known_names: Vec<&str> = pg::extensions::ALL.iter().map(|extension| extension.name).collect();
         let message = format!("extension \"{name}\" is not available");
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)
-            .with_detail(format!("FlareDB has the extensions {LANGUAGE}, {}.", known.join(", "))));
+            .with_detail(format!("FlareDB has the extensions {LANGUAGE}, {}.", known_names.join(", "))));
     };
     check_version(extension, create.version.as_deref())?;
     // Check the user's CREATE privilege on the schema here. The usual check of new objects does not cover an
@@ -153,15 +153,15 @@ async fn update(
     (name, version): (&str, Option<&str>),
     session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
-    let (object, known) = resolve(&pending.catalog, name)?;
-    check_version(known, version)?;
+    let (object, extension) = resolve(&pending.catalog, name)?;
+    check_version(extension, version)?;
     let members = pending.catalog.objects().filter(|member| member.extension == Some(object.id));
     let installed =
         BTreeSet::from_iter(members.filter_map(|member| Some(member.statements.first()?.trim().to_owned())));
-    let mut missing = known.statements()?;
+    let mut missing = extension.statements()?;
     missing.retain(|statement| !installed.contains(statement.text().trim()));
     if missing.is_empty() {
-        let message = format!("version \"{}\" of extension \"{name}\" is already installed", known.version);
+        let message = format!("version \"{}\" of extension \"{name}\" is already installed", extension.version);
         return Ok(vec![notice(SqlState::SUCCESS, message)]);
     }
     let first_id = gateway.new_ids(missing.len() as u32).await?;
@@ -183,11 +183,11 @@ fn add_members(
         &pending.catalog,
     )?);
     let session_snapshot = pg::SessionSnapshot { schemas: vec![extension.schema.clone()], ..session_snapshot.clone() };
-    let mut made = Vec::new();
+    let mut created = Vec::new();
     for (id, statement) in (first_id..).zip(statements) {
         let nothing = || SqlError::internal(format!("{} makes nothing of a statement", extension.name));
         let object = names.define(statement, id, &session_snapshot)?.made.ok_or_else(nothing)?;
-        made.push(ObjectDescriptor {
+        created.push(ObjectDescriptor {
             id,
             kind: object.kind,
             name: object.name,
@@ -201,8 +201,8 @@ fn add_members(
         });
     }
     let views =
-        Vec::from_iter(made.iter().filter(|object| object.kind == ObjectKind::View).filter_map(Securable::object));
-    made.into_iter().for_each(|object| pending.put_object(Arc::new(object)));
+        Vec::from_iter(created.iter().filter(|object| object.kind == ObjectKind::View).filter_map(Securable::object));
+    created.into_iter().for_each(|object| pending.put_object(Arc::new(object)));
     for view in views {
         let initial = view.initial_protection();
         let granted = [(initial.owner, all_privileges(view.class)), (acl::PUBLIC, acl::SELECT)];

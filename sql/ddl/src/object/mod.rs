@@ -95,14 +95,18 @@ pub async fn define(
     }
     // CREATE TYPE … AS RANGE also creates a multirange type, whose name is not in the statement's text. Check that name
     // for collisions too.
-    for other in defined.made.iter().filter(|made| made.kind == ObjectKind::Type).flat_map(|made| &made.others) {
+    for other in
+        defined.made.iter().filter(|created| created.kind == ObjectKind::Type).flat_map(|created| &created.others)
+    {
         let statement_text = format!("{} {}", parsed.text(), pg::quoted(other));
         with_temporary(analyzer_catalog::for_definition(&statement_text, &pending.catalog)?, session_snapshot)?
             .define(&parsed, id, session_snapshot)?;
     }
     let is_temporary = |id: &u32| pending.catalog.by_id(*id).is_some_and(|table| table.schema.starts_with(TEMPORARY));
-    let generated = defined.made.as_ref().filter(|made| made.kind.has_generated_definition());
-    if generated.is_some_and(|made| made.tables.iter().any(is_temporary) && !made.schema.starts_with(TEMPORARY)) {
+    let generated = defined.made.as_ref().filter(|created| created.kind.has_generated_definition());
+    if generated
+        .is_some_and(|created| created.tables.iter().any(is_temporary) && !created.schema.starts_with(TEMPORARY))
+    {
         return Err(SqlError::unsupported("a permanent object that belongs to a temporary table"));
     }
     check_transition_table(&pending.catalog, &parsed)?;
@@ -116,15 +120,15 @@ pub async fn define(
         return schema::rename(pending, &schema, &name).map(|()| Vec::new());
     }
     match defined.made.clone() {
-        Some(made) if made.kind == ObjectKind::Schema && made.name == PUBLIC_SCHEMA => restore_public(pending),
+        Some(created) if created.kind == ObjectKind::Schema && created.name == PUBLIC_SCHEMA => restore_public(pending),
         // The analyser's catalog always has the schema `public`.
-        Some(made) if made.schema == PUBLIC_SCHEMA && !pending.catalog.has_schema(PUBLIC_SCHEMA) => {
+        Some(created) if created.schema == PUBLIC_SCHEMA && !pending.catalog.has_schema(PUBLIC_SCHEMA) => {
             return Err(SqlError::new(SqlState::INVALID_SCHEMA_NAME, "schema \"public\" does not exist"));
         }
         // Store only the new object's CREATE statement. Loading the object replays that statement, which also repeats
         // its side effects on other objects, such as renaming an array type.
-        Some(made) => {
-            let empty = ObjectDescriptor::new(id, made, Vec::new(), session_snapshot.schemas.clone());
+        Some(created) => {
+            let empty = ObjectDescriptor::new(id, created, Vec::new(), session_snapshot.schemas.clone());
             let (new, bound) = with_statement(empty, (parsed.text(), session_snapshot), [&before, &names])?;
             pending.put_object(new);
             bound.iter().try_for_each(|bound| pending.catalog.check_bound(id, bound))?;
@@ -154,7 +158,7 @@ fn check_transition_table(catalog: &CatalogSnapshot, parsed: &pg::ParsedStatemen
 
 /// Fails if an object cannot be rebuilt from its stored SQL, which would break every statement that names it.
 fn check_remade(catalog: &CatalogSnapshot, ids: impl Iterator<Item = u32>) -> SqlResult<()> {
-    ids.filter_map(|id| catalog.object(id)).try_for_each(|known| analyzer_catalog::about(known.id, catalog).map(drop))
+    ids.filter_map(|id| catalog.object(id)).try_for_each(|object| analyzer_catalog::about(object.id, catalog).map(drop))
 }
 
 /// Recreates the built-in schema `public` by removing the marker that it was dropped.

@@ -23,34 +23,34 @@ pub fn rename(pending: &mut PendingDdl, schema: &Object, new: &str) -> SqlResult
     let text = |text: &String| Ok(qualifiers::with_renamed(text, (old, new), &members)?);
     let name = |name: &String| if name == old { new.to_owned() } else { name.clone() };
 
-    for known in before.sequences().filter(|sequence| sequence.schema == old) {
-        let now = SequenceDescriptor { schema: new.to_owned(), version: known.version + 1, ..(**known).clone() };
-        pending.put_sequence(known, Arc::new(now));
+    for sequence in before.sequences().filter(|sequence| sequence.schema == old) {
+        let now = SequenceDescriptor { schema: new.to_owned(), version: sequence.version + 1, ..(**sequence).clone() };
+        pending.put_sequence(sequence, Arc::new(now));
     }
     let mut objects = Vec::new();
-    for known in before.objects() {
-        let statements = known.statements.iter().map(text).collect::<SqlResult<_>>()?;
-        let (path, schema_name) = (known.path.iter().map(name).collect(), name(&known.schema));
-        let mut now = ObjectDescriptor { schema: schema_name, statements, path, ..(**known).clone() };
-        if known.id == schema.id {
+    for object in before.objects() {
+        let statements = object.statements.iter().map(text).collect::<SqlResult<_>>()?;
+        let (path, schema_name) = (object.path.iter().map(name).collect(), name(&object.schema));
+        let mut now = ObjectDescriptor { schema: schema_name, statements, path, ..(**object).clone() };
+        if object.id == schema.id {
             now.statements.retain(|text| pg::definitions::is_comment(text));
             now.statements.insert(0, format!("CREATE SCHEMA {}", quoted(new)));
             now.name = new.to_owned();
         }
-        if now != **known {
-            objects.push(Arc::new(ObjectDescriptor { version: known.version + 1, ..now }));
+        if now != **object {
+            objects.push(Arc::new(ObjectDescriptor { version: object.version + 1, ..now }));
         }
     }
     pending.put_objects(objects.iter().cloned());
     let mut tables = Vec::new();
-    for known in before.tables() {
-        let mut now = TableDescriptor { schema: name(&known.schema), ..TableDescriptor::clone(known) };
+    for table in before.tables() {
+        let mut now = TableDescriptor { schema: name(&table.schema), ..TableDescriptor::clone(table) };
         now.texts_mut()
             .into_iter()
             .try_for_each(|(_, stored_text)| text(stored_text).map(|changed| *stored_text = changed))?;
-        if now.schema != known.schema || !now.expressions().eq(known.expressions()) {
-            pending.put(Arc::new(TableDescriptor { version: known.version + 1, ..now }));
-            tables.push(known.id);
+        if now.schema != table.schema || !now.expressions().eq(table.expressions()) {
+            pending.put(Arc::new(TableDescriptor { version: table.version + 1, ..now }));
+            tables.push(table.id);
         }
     }
 

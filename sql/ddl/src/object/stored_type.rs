@@ -53,24 +53,26 @@ impl AlterStoredType {
 
     /// Returns the types that the statement may refer to: those of that name, in any schema, that the user owns.
     fn types<'a>(&'a self, catalog: &'a CatalogSnapshot) -> impl Iterator<Item = &'a Object> {
-        let is_own = |known: &&Object| Securable::object(known).is_some_and(|own| catalog.check_owner(&own).is_ok());
-        catalog.of_kind(ObjectKind::Type).filter(|known| known.name == self.type_name).filter(is_own)
+        let is_own = |object: &&Object| {
+            Securable::object(object).is_some_and(|securable| catalog.check_owner(&securable).is_ok())
+        };
+        catalog.of_kind(ObjectKind::Type).filter(|object| object.name == self.type_name).filter(is_own)
     }
 
     /// Returns an ACCESS EXCLUSIVE lock for each table that the statement may rewrite.
     pub fn locks(&self, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
-        let columns = self.types(catalog).flat_map(|known| domain::columns(catalog, known.id));
+        let columns = self.types(catalog).flat_map(|entry| domain::columns(catalog, entry.id));
         let typed = self
             .types(catalog)
             .filter(|_| self.cascade)
-            .flat_map(|known| crate::table::typed_table::locks(catalog, known.id));
+            .flat_map(|entry| crate::table::typed_table::locks(catalog, entry.id));
         columns.map(|(table, _)| (table.id, Mode::AccessExclusive)).chain(typed).collect()
     }
 
     /// Returns true if the statement may change the columns of typed tables.
     pub fn alters_typed_tables(&self, catalog: &CatalogSnapshot) -> bool {
         self.cascade
-            && self.types(catalog).any(|known| !crate::table::typed_table::tables_of(catalog, known.id).is_empty())
+            && self.types(catalog).any(|entry| !crate::table::typed_table::tables_of(catalog, entry.id).is_empty())
     }
 
     /// Returns the typed tables that follow the statement, and the subcommands of ALTER TABLE by which they do.
@@ -109,7 +111,11 @@ impl AlterStoredType {
                 if old == new {
                     return Ok(());
                 }
-                Change::Attributes(new.iter().map(|own| (own.1, old.iter().position(|known| known == own))).collect())
+                Change::Attributes(
+                    new.iter()
+                        .map(|attribute| (attribute.1, old.iter().position(|old_attribute| old_attribute == attribute)))
+                        .collect(),
+                )
             }
         };
         Values { type_id: changed.id, change, catalog: Arc::new(before.clone()) }.convert(place, pending).await
@@ -129,7 +135,7 @@ pub(crate) async fn follow_table(
         return Ok(());
     }
     let attributes = new.visible().map(|(_, column)| {
-        (column.column_type.pg_type.oid(), old.visible().position(|(_, known)| known.id == column.id))
+        (column.column_type.pg_type.oid(), old.visible().position(|(_, candidate)| candidate.id == column.id))
     });
     let values = Values { type_id: id, change: Change::Attributes(attributes.collect()), catalog: Arc::clone(before) };
     catalog::user_types::learn(&pending.catalog);
@@ -164,8 +170,9 @@ impl Values {
         if matches!(self.change, Change::Attributes(_))
             && let Some(table) = catalog.tables().filter(|table| !tables.contains_key(&table.id)).find(has_key)
         {
-            let what = format!("a change of the attributes of a type that an index of \"{}\" stores", table.name);
-            return Err(SqlError::unsupported(what).with_hint("Drop the index, and create it again afterwards."));
+            let description =
+                format!("a change of the attributes of a type that an index of \"{}\" stores", table.name);
+            return Err(SqlError::unsupported(description).with_hint("Drop the index, and create it again afterwards."));
         }
         for (table, columns) in tables.into_values() {
             rewrite(place.gateway, pending, table, self.rewritten(table, &columns)?, place.transaction).await?;
@@ -218,10 +225,10 @@ impl Values {
                 let field = |rest: &mut &[u8]| number(rest).and_then(|oid| Ok((oid, self.field(oid, rest)?)));
                 let mut fields = (0..number(&mut rest)?).map(|_| field(&mut rest)).collect::<SqlResult<Vec<_>>>()?;
                 if let (Change::Attributes(attributes), true) = (change, is_changed) {
-                    let kept = |at: &Option<usize>| at.and_then(|at| fields.get(at)).cloned();
+                    let field_at = |at: &Option<usize>| at.and_then(|at| fields.get(at)).cloned();
                     fields = attributes
                         .iter()
-                        .map(|(oid, at)| kept(at).unwrap_or((*oid, NULL.to_be_bytes().into())))
+                        .map(|(oid, at)| field_at(at).unwrap_or((*oid, NULL.to_be_bytes().into())))
                         .collect();
                 }
                 out.put_u32(fields.len() as u32);

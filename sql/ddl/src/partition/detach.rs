@@ -120,8 +120,8 @@ async fn keep_bound(place: DdlScope<'_>, pending: &mut PendingDdl, partition: &T
     for (id, member) in (first_id..).zip(members) {
         let clause = CheckClause { name, expr: copied(&bound.constraint), no_inherit: false };
         let added = check::described(pending, member, clause, id, &taken)?;
-        for own in member.checks.iter().filter(|own| member.id == partition.id && !own.not_valid) {
-            if !inherited_constraints::differ(&catalog, (member, &own.expr), (member, &added.expr))? {
+        for check in member.checks.iter().filter(|check| member.id == partition.id && !check.not_valid) {
+            if !inherited_constraints::differ(&catalog, (member, &check.expr), (member, &added.expr))? {
                 return Ok(());
             }
         }

@@ -58,10 +58,10 @@ pub fn check(catalog: &CatalogSnapshot, table: &Table, operation: &AlterAction) 
 
 /// Returns whether a partition's PRIMARY KEY or UNIQUE constraint `name` is attached to one of its parent's.
 fn is_attached_key(catalog: &CatalogSnapshot, table: &TableDescriptor, name: &str) -> bool {
-    let (Some(own), Some(parent)) = (table.index_id(name), catalog.partitioned(table.id)) else { return false };
+    let (Some(index_id), Some(parent)) = (table.index_id(name), catalog.partitioned(table.id)) else { return false };
     catalog::dependency::index_links(catalog, table)
         .iter()
-        .any(|link| link.own == own && parent.is_key_index(link.above))
+        .any(|link| link.own == index_id && parent.is_key_index(link.above))
 }
 
 /// Fails with 42P16 for ALTER TABLE ONLY with a change that must also apply to the table's children.
@@ -207,7 +207,7 @@ fn inherited_constraint(
     (before, now): (&TableDescriptor, &TableDescriptor),
     heir: &TableDescriptor,
 ) -> Option<Constraint> {
-    let lacks = |table: &TableDescriptor, name: &str| table.checks.iter().all(|known| known.name != name);
+    let lacks = |table: &TableDescriptor, name: &str| table.checks.iter().all(|candidate| candidate.name != name);
     match &mut constraint {
         Constraint::Check(check) => {
             let new = now.checks.iter().find(|new| lacks(before, &new.name));
@@ -219,7 +219,7 @@ fn inherited_constraint(
         Constraint::ForeignKey(key) => {
             let new = now.foreign_keys.last()?;
             let alike = |table: &TableDescriptor| {
-                table.foreign_keys.iter().filter(|own| own.is_like((table, now), new)).count()
+                table.foreign_keys.iter().filter(|foreign_key| foreign_key.is_like((table, now), new)).count()
             };
             if alike(heir) >= alike(now) {
                 return None;
@@ -238,8 +238,8 @@ fn own_name(parent: &TableDescriptor, name: &str, heir: &TableDescriptor) -> Opt
     parent.family.partitioned_by.as_ref()?;
 
     if let Some(key) = parent.foreign_keys.iter().find(|key| key.name == name) {
-        let alike = heir.foreign_keys.iter().filter(|own| own.is_like((heir, parent), key));
-        return alike.min_by_key(|own| own.name != name).map(|own| own.name.clone());
+        let alike = heir.foreign_keys.iter().filter(|foreign_key| foreign_key.is_like((heir, parent), key));
+        return alike.min_by_key(|check| check.name != name).map(|check| check.name.clone());
     }
     None
 }
@@ -269,17 +269,23 @@ fn inherited_column(
 
 /// Returns whether the child table `heir` defines the CHECK locally or still inherits it from another parent.
 fn keeps_check(catalog: &CatalogSnapshot, heir: &TableDescriptor, name: &str) -> bool {
-    let own = heir.checks.iter().find(|check| check.name == name);
+    let heir_check = heir.checks.iter().find(|check| check.name == name);
     catalog.parents_with_check(heir, name) > 0
-        || own.is_some_and(|own| heir.annotation(AnnotationKind::LocalCheck, own.id).is_some())
+        || heir_check.is_some_and(|heir_check| heir.annotation(AnnotationKind::LocalCheck, heir_check.id).is_some())
 }
 
 /// Marks these columns and checks as locally defined by the table. Returns its new descriptor.
 pub fn keep_local(pending: &mut PendingDdl, table: &Table, columns: &[String], checks: &[String]) -> Table {
-    let columns =
-        table.columns.iter().filter(|own| columns.contains(&own.name)).map(|own| (AnnotationKind::LocalColumn, own.id));
-    let checks =
-        table.checks.iter().filter(|own| checks.contains(&own.name)).map(|own| (AnnotationKind::LocalCheck, own.id));
+    let columns = table
+        .columns
+        .iter()
+        .filter(|column| columns.contains(&column.name))
+        .map(|column| (AnnotationKind::LocalColumn, column.id));
+    let checks = table
+        .checks
+        .iter()
+        .filter(|check| checks.contains(&check.name))
+        .map(|check| (AnnotationKind::LocalCheck, check.id));
     let mut new = foreign_key::next(table);
     columns
         .chain(checks)
@@ -340,8 +346,8 @@ pub fn merge(
         }
     };
     if had(heir.id) && inherited == 0 {
-        let (own, none) = (std::slice::from_ref(&name), &[][..]);
-        keep_local(pending, heir, if is_column { own } else { none }, if is_column { none } else { own });
+        let (names, none) = (std::slice::from_ref(&name), &[][..]);
+        keep_local(pending, heir, if is_column { names } else { none }, if is_column { none } else { names });
     }
     let sources = heir.family.parents.iter().filter(|id| changed.contains(id) && !had(**id));
     let merges = sources.skip(usize::from(!had(heir.id)));
@@ -354,17 +360,19 @@ pub fn merge_local(pending: &mut PendingDdl, table: &Table, operation: &AlterAct
     let AlterAction::AddConstraint { constraint: constraint @ Constraint::Check(check), not_valid } = operation else {
         return Ok(None);
     };
-    let Some(own) = table.checks.iter().find(|own| Some(&own.name) == check.name.as_ref()) else { return Ok(None) };
+    let Some(existing) = table.checks.iter().find(|candidate| Some(&candidate.name) == check.name.as_ref()) else {
+        return Ok(None);
+    };
     if table.family.partition.is_some()
-        || pending.catalog.parents_with_check(table, &own.name) == 0
-        || table.annotation(AnnotationKind::LocalCheck, own.id).is_some()
+        || pending.catalog.parents_with_check(table, &existing.name) == 0
+        || table.annotation(AnnotationKind::LocalCheck, existing.id).is_some()
     {
         return Ok(None);
     }
     let parents = Vec::from_iter(table.family.parents.iter().filter_map(|id| pending.catalog.by_id(*id)).cloned());
     super::inherited_constraints::check_declared(pending, table, &parents, std::slice::from_ref(constraint))?;
-    let name = &own.name;
-    if own.not_valid && !not_valid {
+    let name = &existing.name;
+    if existing.not_valid && !not_valid {
         let message =
             format!("constraint \"{name}\" conflicts with NOT VALID constraint on relation \"{}\"", table.name);
         return Err(SqlError::new(SqlState("42P17"), message));

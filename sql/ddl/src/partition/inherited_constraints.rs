@@ -20,11 +20,11 @@ use crate::PendingDdl;
 /// missing or differs. Fails with 42P17 if the child's constraint is NO INHERIT, or is NOT VALID unlike the parent's.
 pub fn check(catalog: &CatalogSnapshot, child: &TableDescriptor, parent: &TableDescriptor) -> SqlResult<()> {
     let mismatch = |message: String| Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
-    let differs = |own: &str, inherited: &str| differ(catalog, (child, own), (parent, inherited));
+    let differs = |child_column: &str, inherited: &str| differ(catalog, (child, child_column), (parent, inherited));
     for column in &parent.columns {
-        let own = child.position(&column.name).and_then(|at| child.columns[at].generated.as_ref());
-        if let Some((own, inherited)) = own.zip(column.generated.as_ref())
-            && differs(own, inherited)?
+        let child_expression = child.position(&column.name).and_then(|at| child.columns[at].generated.as_ref());
+        if let Some((child_expression, inherited)) = child_expression.zip(column.generated.as_ref())
+            && differs(child_expression, inherited)?
         {
             return mismatch(format!(
                 "column \"{}\" in child table has a conflicting generation expression",
@@ -34,15 +34,15 @@ pub fn check(catalog: &CatalogSnapshot, child: &TableDescriptor, parent: &TableD
     }
     for inherited in parent.checks.iter().filter(|check| !check.no_inherit) {
         let (name, table) = (&inherited.name, &child.name);
-        let Some(own) = child.checks.iter().find(|own| own.name == *name) else {
+        let Some(child_check) = child.checks.iter().find(|candidate| candidate.name == *name) else {
             return mismatch(format!("child table is missing constraint \"{name}\""));
         };
-        if differs(&own.expr, &inherited.expr)? {
+        if differs(&child_check.expr, &inherited.expr)? {
             return mismatch(format!(
                 "child table \"{table}\" has different definition for check constraint \"{name}\""
             ));
         }
-        check_attributes(own, inherited, &format!("child table \"{table}\""))?;
+        check_attributes(child_check, inherited, &format!("child table \"{table}\""))?;
     }
     Ok(())
 }
@@ -56,11 +56,13 @@ pub fn check_added(
 ) -> SqlResult<()> {
     let is_new = |check: &&CheckDescriptor| !check.no_inherit && before.checks.iter().all(|old| old.id != check.id);
     for inherited in parent.checks.iter().filter(is_new) {
-        let Some(own) = child.checks.iter().find(|own| own.name == inherited.name) else { continue };
-        if differ(catalog, (child, &own.expr), (parent, &inherited.expr))? {
-            return Err(duplicate(child, &own.name));
+        let Some(child_check) = child.checks.iter().find(|candidate| candidate.name == inherited.name) else {
+            continue;
+        };
+        if differ(catalog, (child, &child_check.expr), (parent, &inherited.expr))? {
+            return Err(duplicate(child, &child_check.name));
         }
-        check_attributes(own, inherited, &format!("relation \"{}\"", child.name))?;
+        check_attributes(child_check, inherited, &format!("relation \"{}\"", child.name))?;
     }
     Ok(())
 }
@@ -79,8 +81,8 @@ pub fn check_declared(
             let Some(inherited) = parent.checks.iter().find(|check| check.name == *name && !check.no_inherit) else {
                 continue;
             };
-            let own = pending.bind(table, TextKind::Expression, expr)?;
-            if differ(&pending.catalog, (table, &own), (parent, &inherited.expr))? {
+            let bound_expr = pending.bind(table, TextKind::Expression, expr)?;
+            if differ(&pending.catalog, (table, &bound_expr), (parent, &inherited.expr))? {
                 return Err(duplicate(table, name));
             }
             if *no_inherit {
@@ -96,14 +98,19 @@ pub fn check_declared(
 /// Checks that the parents of a new table do not conflict. Fails with 42710 if two have different CHECK constraints of
 /// the same name. Fails with 42611 if two give a column different defaults or generation expressions, unless the
 /// table's `own` definition of that column overrides them.
-pub fn check_between_parents(catalog: &CatalogSnapshot, parents: &[Table], own: &[ColumnDefinition]) -> SqlResult<()> {
+pub fn check_between_parents(
+    catalog: &CatalogSnapshot,
+    parents: &[Table],
+    columns: &[ColumnDefinition],
+) -> SqlResult<()> {
     let pairs =
         || parents.iter().enumerate().flat_map(|(at, later)| parents[..at].iter().map(move |earlier| (earlier, later)));
     for (earlier, later) in pairs() {
         for check in later.checks.iter().filter(|check| !check.no_inherit) {
             let name = &check.name;
-            if let Some(known) = earlier.checks.iter().find(|known| known.name == *name && !known.no_inherit)
-                && differ(catalog, (earlier, &known.expr), (later, &check.expr))?
+            if let Some(earlier_check) =
+                earlier.checks.iter().find(|candidate| candidate.name == *name && !candidate.no_inherit)
+                && differ(catalog, (earlier, &earlier_check.expr), (later, &check.expr))?
             {
                 let message =
                     format!("check constraint name \"{name}\" appears multiple times but with different expressions");
@@ -114,11 +121,11 @@ pub fn check_between_parents(catalog: &CatalogSnapshot, parents: &[Table], own: 
     for (earlier, later) in pairs() {
         for (_, column) in later.visible() {
             let name = &column.name;
-            let Some(known) = earlier.position(name).map(|at| &earlier.columns[at]) else { continue };
-            let is_overridden = own.iter().any(|own| own.name == *name && own.value.is_some());
-            if !is_overridden && values_conflict(catalog, (earlier, known), (later, column))? {
-                let conflict = |what: &str| {
-                    SqlError::new(SqlState("42611"), format!("column \"{name}\" inherits conflicting {what}"))
+            let Some(earlier_column) = earlier.position(name).map(|at| &earlier.columns[at]) else { continue };
+            let is_overridden = columns.iter().any(|candidate| candidate.name == *name && candidate.value.is_some());
+            if !is_overridden && values_conflict(catalog, (earlier, earlier_column), (later, column))? {
+                let conflict = |description: &str| {
+                    SqlError::new(SqlState("42611"), format!("column \"{name}\" inherits conflicting {description}"))
                 };
                 return Err(match column.generated {
                     Some(_) => conflict("generation expressions"),
@@ -169,10 +176,10 @@ fn duplicate(table: &TableDescriptor, name: &str) -> SqlError {
     SqlError::new(SqlState::DUPLICATE_OBJECT, message)
 }
 
-fn check_attributes(own: &CheckDescriptor, inherited: &CheckDescriptor, child: &str) -> SqlResult<()> {
-    if own.no_inherit || (own.not_valid && !inherited.not_valid) {
-        let kind = if own.no_inherit { "non-inherited" } else { "NOT VALID" };
-        let message = format!("constraint \"{}\" conflicts with {kind} constraint on {child}", own.name);
+fn check_attributes(check: &CheckDescriptor, inherited: &CheckDescriptor, child: &str) -> SqlResult<()> {
+    if check.no_inherit || (check.not_valid && !inherited.not_valid) {
+        let kind = if check.no_inherit { "non-inherited" } else { "NOT VALID" };
+        let message = format!("constraint \"{}\" conflicts with {kind} constraint on {child}", check.name);
         return Err(SqlError::new(SqlState("42P17"), message));
     }
     Ok(())

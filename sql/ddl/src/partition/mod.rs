@@ -50,8 +50,8 @@ fn notice(message: String) -> SqlError {
 }
 
 /// Returns error 42P17: `what` is not partitioned.
-fn not_partitioned(what: String) -> SqlError {
-    SqlError::new(SqlState("42P17"), format!("{what} is not partitioned"))
+fn not_partitioned(description: String) -> SqlError {
+    SqlError::new(SqlState("42P17"), format!("{description} is not partitioned"))
 }
 
 /// Runs a CREATE TABLE without LIKE. Adds the notices about merged definitions to `merges`, and returns the others.
@@ -147,7 +147,7 @@ fn with_inherited(
     for parent in parents {
         let mut inherited = definition::of_table(catalog, parent, &definition::inheritance(is_partition), new)?;
         for column in &inherited.columns {
-            if all.columns.iter().any(|known| known.name == column.name) {
+            if all.columns.iter().any(|candidate| candidate.name == column.name) {
                 notices.push(notice(format!("merging multiple inherited definitions of column \"{}\"", column.name)));
             }
             merge_column(catalog, &mut all.columns, column, "inherited column")?;
@@ -155,7 +155,7 @@ fn with_inherited(
         let stays = |constraint: &Constraint| matches!(constraint, Constraint::Check(check) if check.no_inherit);
         inherited
             .constraints
-            .retain(|new| !all.constraints.iter().any(|known| same_constraint(known, new)) && !stays(new));
+            .retain(|new| !all.constraints.iter().any(|candidate| same_constraint(candidate, new)) && !stays(new));
         all.constraints.extend(inherited.constraints);
         all.indexes.extend(inherited.indexes);
         if is_partition {
@@ -164,13 +164,13 @@ fn with_inherited(
     }
     for (declared_position, column) in create.columns.iter().enumerate() {
         let name = &column.name;
-        if create.columns[..declared_position].iter().any(|known| known.name == *name) {
+        if create.columns[..declared_position].iter().any(|candidate| candidate.name == *name) {
             return Err(SqlError::new(
                 SqlState::DUPLICATE_COLUMN,
                 format!("column \"{name}\" specified more than once"),
             ));
         }
-        let inherited_at = all.columns.iter().position(|known| known.name == *name).filter(|_| !is_partition);
+        let inherited_at = all.columns.iter().position(|candidate| candidate.name == *name).filter(|_| !is_partition);
         notices.extend(inherited_at.map(|at| {
             match at == declared_position {
                 true => notice(format!("merging column \"{name}\" with inherited definition")),
@@ -182,10 +182,10 @@ fn with_inherited(
     }
     let inherited = Vec::from_iter(all.constraints.iter().filter_map(check_name).cloned());
     let mut of_checks = Vec::new();
-    for own in &create.constraints {
-        match check_name(own).filter(|name| inherited.contains(name)) {
+    for constraint in &create.constraints {
+        match check_name(constraint).filter(|name| inherited.contains(name)) {
             Some(name) => of_checks.push(notice(format!("merging constraint \"{name}\" with inherited definition"))),
-            None => all.constraints.push(own.clone()),
+            None => all.constraints.push(constraint.clone()),
         }
     }
     Ok((all, of_checks))
@@ -208,56 +208,60 @@ fn merge_column(
     catalog: &CatalogSnapshot,
     columns: &mut Vec<ColumnDefinition>,
     column: &ColumnDefinition,
-    what: &str,
+    description: &str,
 ) -> SqlResult<()> {
     let name = &column.name;
-    let Some(at) = columns.iter().position(|known| known.name == *name) else {
+    let Some(at) = columns.iter().position(|candidate| candidate.name == *name) else {
         columns.push(column.clone());
         return Ok(());
     };
-    let known = &mut columns[at];
+    let existing = &mut columns[at];
     // A partition's column definitions have no type, so compare types only if both have one.
-    if let (Some(known_type), Some(new_type)) = (&known.type_name, &column.type_name) {
+    if let (Some(known_type), Some(new_type)) = (&existing.type_name, &column.type_name) {
         let (known_type, new_type) = (type_name::resolve(known_type, catalog)?, type_name::resolve(new_type, catalog)?);
         if known_type != new_type {
             let detail = format!("{} versus {}", known_type.sql_name(), new_type.sql_name());
-            return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, format!("{what} \"{name}\" has a type conflict"))
-                .with_detail(detail));
+            return Err(SqlError::new(
+                SqlState::DATATYPE_MISMATCH,
+                format!("{description} \"{name}\" has a type conflict"),
+            )
+            .with_detail(detail));
         }
-        let clauses = [known.collation.as_ref(), column.collation.as_ref()];
-        crate::table::collation::check_same(catalog, new_type, clauses, &format!("{what} \"{name}\""))?;
-        check_storage(known, column, what)?;
+        let clauses = [existing.collation.as_ref(), column.collation.as_ref()];
+        crate::table::collation::check_same(catalog, new_type, clauses, &format!("{description} \"{name}\""))?;
+        check_storage(existing, column, description)?;
     }
-    check_generation(known, column, what == "column")?;
-    known.compression = known.compression.take().or_else(|| column.compression.clone());
-    known.value = column.value.clone().or(known.value.take());
-    known.not_null |= column.not_null;
+    check_generation(existing, column, description == "column")?;
+    existing.compression = existing.compression.take().or_else(|| column.compression.clone());
+    existing.value = column.value.clone().or(existing.value.take());
+    existing.not_null |= column.not_null;
     Ok(())
 }
 
 /// Fails with 42804 for two definitions of a column with different storage modes or compression methods.
-fn check_storage(known: &ColumnDefinition, new: &ColumnDefinition, what: &str) -> SqlResult<()> {
+fn check_storage(column: &ColumnDefinition, new: &ColumnDefinition, description: &str) -> SqlResult<()> {
     let name = &new.name;
-    if new.compression.is_some() && known.compression.is_some() && known.compression != new.compression {
+    if new.compression.is_some() && column.compression.is_some() && column.compression != new.compression {
         let message = format!("column \"{name}\" has a compression method conflict");
         return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
     }
-    if let Some(modes) = known.storage.as_deref().zip(new.storage.as_deref()).filter(|(known, new)| known != new) {
-        let [known, new] = [modes.0, modes.1].map(|mode| match mode {
+    if let Some(modes) = column.storage.as_deref().zip(new.storage.as_deref()).filter(|(existing, new)| existing != new)
+    {
+        let [existing, new] = [modes.0, modes.1].map(|mode| match mode {
             "p" => "PLAIN",
             "m" => "MAIN",
             "e" => "EXTERNAL",
             _ => "EXTENDED",
         });
-        let message = format!("{what} \"{name}\" has a storage parameter conflict");
-        return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message).with_detail(format!("{known} versus {new}")));
+        let message = format!("{description} \"{name}\" has a storage parameter conflict");
+        return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message).with_detail(format!("{existing} versus {new}")));
     }
     Ok(())
 }
 
 /// Checks that two definitions of a column agree on whether it is generated. `known` is the inherited definition. `new`
 /// comes from the table itself if `is_own`, and otherwise from another parent.
-fn check_generation(known: &ColumnDefinition, new: &ColumnDefinition, is_own: bool) -> SqlResult<()> {
+fn check_generation(known_column: &ColumnDefinition, new: &ColumnDefinition, is_own: bool) -> SqlResult<()> {
     let value = |column: &ColumnDefinition| {
         column.value.as_ref().map(|value| match value {
             ColumnValue::Generated(_) => Ok(()),
@@ -266,7 +270,7 @@ fn check_generation(known: &ColumnDefinition, new: &ColumnDefinition, is_own: bo
         })
     };
     let (name, invalid) = (&new.name, |message| SqlError::new(SqlState("42611"), message));
-    Err(match (value(known), value(new), is_own) {
+    Err(match (value(known_column), value(new), is_own) {
         (Some(Ok(_)), Some(Ok(_)), true) => invalid(format!("child column \"{name}\" specifies generation expression"))
             .with_hint(
                 "Omit the generation expression in the definition of the child table column to inherit the generation \
@@ -416,8 +420,8 @@ fn constrain(pending: &mut PendingDdl, names: &pg::AnalyzerCatalog, moved: u32) 
         upward.any(|table| table.id == moved || is_default(table))
     };
     for (id, constraint) in names.partition_constraints(may_change)? {
-        let known = pending.catalog.by_id(id).and_then(|table| table.family.partition.as_ref());
-        if known.is_some_and(|known| known.constraint != constraint) {
+        let existing = pending.catalog.by_id(id).and_then(|table| table.family.partition.as_ref());
+        if existing.is_some_and(|existing| existing.constraint != constraint) {
             change_family(pending, id, |family| {
                 family.partition.iter_mut().for_each(|partition| partition.constraint.clone_from(&constraint));
             });
@@ -457,7 +461,8 @@ async fn check_rows(place: DdlScope<'_>, pending: &PendingDdl, id: u32, attached
 pub fn leave(pending: &mut PendingDdl, table: u32, from: Option<u32>) -> SqlResult<()> {
     let Some(family) = pending.catalog.by_id(table).map(|table| table.family.clone()) else { return Ok(()) };
     let left: Vec<u32> = family.parents.into_iter().filter(|parent| from.is_none_or(|from| from == *parent)).collect();
-    let links = pending.catalog.by_id(table).map(|own| index_links(&pending.catalog, own)).unwrap_or_default();
+    let links =
+        pending.catalog.by_id(table).map(|descriptor| index_links(&pending.catalog, descriptor)).unwrap_or_default();
     for id in &left {
         let Some(mut parent) = pending.catalog.by_id(*id).map(|parent| foreign_key::next(parent)) else { continue };
         parent.family.children.retain(|child| *child != table);
@@ -544,7 +549,7 @@ fn check_attachable(pending: &PendingDdl, partition: &Table, table: &Table) -> S
             .with_detail("The new partition may contain only the columns present in parent."));
     }
     check_child(pending, partition, table)?;
-    let Some(key) = table.foreign_keys.iter().find(|key| members.iter().any(|own| own.id == key.parent)) else {
+    let Some(key) = table.foreign_keys.iter().find(|key| members.iter().any(|member| member.id == key.parent)) else {
         return Ok(());
     };
     let message = format!(
@@ -621,21 +626,22 @@ fn check_child(pending: &PendingDdl, table: &TableDescriptor, parent: &TableDesc
             .with_detail(format!("ROW triggers with transition tables are not supported {many}.")));
     }
     for (_, column) in parent.visible() {
-        let Some(own) = table.position(&column.name).map(|at| &table.columns[at]) else {
+        let Some(child_column) = table.position(&column.name).map(|at| &table.columns[at]) else {
             return wrong(format!("child table is missing column \"{}\"", column.name));
         };
-        if own.column_type != column.column_type {
+        if child_column.column_type != column.column_type {
             let (table, name) = (&table.name, &column.name);
             return wrong(format!("child table \"{table}\" has different type for column \"{name}\""));
         }
-        if table.declared_collation(own) != parent.declared_collation(column) {
-            let message = format!("child table \"{}\" has different collation for column \"{}\"", table.name, own.name);
+        if table.declared_collation(child_column) != parent.declared_collation(column) {
+            let message =
+                format!("child table \"{}\" has different collation for column \"{}\"", table.name, child_column.name);
             return Err(SqlError::new(SqlState("42P21"), message));
         }
-        if own.generated.is_none() && column.generated.is_some() {
+        if child_column.generated.is_none() && column.generated.is_some() {
             return wrong(format!("column \"{}\" in child table must be a generated column", column.name));
         }
-        if own.nullable && !column.nullable {
+        if child_column.nullable && !column.nullable {
             return wrong(format!("column \"{}\" in child table must be marked NOT NULL", column.name));
         }
     }

@@ -47,7 +47,8 @@ pub fn missing(catalog: &CatalogSnapshot) -> BTreeSet<u32> {
 /// Gives the tables `roots` and their partitions exactly the constraints that the foreign keys to their ancestors need.
 pub async fn update(gateway: &Gateway, pending: &mut PendingDdl, roots: BTreeSet<u32>) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
-    let members = BTreeSet::from_iter(roots.into_iter().flat_map(|id| catalog.with_partitions(id)).map(|own| own.id));
+    let members =
+        BTreeSet::from_iter(roots.into_iter().flat_map(|id| catalog.with_partitions(id)).map(|member| member.id));
     let mut is_declared = BTreeMap::new();
     let mut lacking = BTreeMap::<u32, (&Table, &ForeignKeyDescriptor, Vec<u32>)>::new();
     for table in members.into_iter().filter_map(|id| catalog.by_id(id)) {
@@ -56,7 +57,9 @@ pub async fn update(gateway: &Gateway, pending: &mut PendingDdl, roots: BTreeSet
             key.parent != table.id
                 && *is_declared.entry(key.id).or_insert_with(|| catalog.inherited_key(child, key).is_none())
         });
-        for (gone, ..) in table.partition_constraints().filter(|own| keys.iter().all(|(_, key)| key.id != own.0)) {
+        for (gone, ..) in
+            table.partition_constraints().filter(|constraint| keys.iter().all(|(_, key)| key.id != constraint.0))
+        {
             annotate(pending, table.id, gone, None);
         }
         for (child, key) in keys.into_iter().filter(|(_, key)| table.partition_constraint(key.id).is_none()) {
@@ -66,12 +69,12 @@ pub async fn update(gateway: &Gateway, pending: &mut PendingDdl, roots: BTreeSet
     for (child, key, mut partitions) in lacking.into_values() {
         if partitions.len() > 1 {
             let order = in_bound_order(&catalog, key.parent)?;
-            partitions.sort_by_cached_key(|id| order.iter().position(|known| known == id));
+            partitions.sort_by_cached_key(|id| order.iter().position(|candidate| candidate == id));
         }
         let first_id = gateway.new_ids(partitions.len() as u32).await?;
-        let (columns, taken) = (index::joined(child, &key.columns), constraint::names_of(child));
+        let (columns, taken_names) = (index::joined(child, &key.columns), constraint::names_of(child));
         for (id, partition) in (first_id..).zip(partitions) {
-            let name = pending.catalog.free_name(&child.schema, [&child.name, &columns], "fkey", &taken);
+            let name = pending.catalog.free_name(&child.schema, [&child.name, &columns], "fkey", &taken_names);
             annotate(pending, partition, key.id, Some(format!("{id},{name}")));
         }
     }
@@ -119,6 +122,7 @@ pub(crate) fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: 
 
 /// If `name` is a partition constraint of `table`, returns its foreign key.
 pub(crate) fn key_of<'a>(catalog: &'a CatalogSnapshot, table: &Table, name: &str) -> Option<&'a ForeignKeyDescriptor> {
-    let own = catalog.partition_constraints_named(name).into_iter().find(|own| own.child.id == table.id)?;
-    (!table.has_constraint(name)).then_some(own.key)
+    let constraint =
+        catalog.partition_constraints_named(name).into_iter().find(|constraint| constraint.child.id == table.id)?;
+    (!table.has_constraint(name)).then_some(constraint.key)
 }

@@ -48,7 +48,7 @@ pub(crate) fn described(table: &TableDescriptor, id: u32) -> Option<Index<'_>> {
 }
 
 /// Returns whether two indexes have the same definition. As in PostgreSQL, their sort orders may differ.
-fn has_same_definition(own: &Index<'_>, above: &Index<'_>) -> bool {
+fn has_same_definition(index: &Index<'_>, above: &Index<'_>) -> bool {
     let shape = |index: &Index<'_>| {
         let columns = index.columns.iter().map(|column| {
             let class = column.key.as_ref().map(|key| key.class.as_ref().map(|class| class.name.clone()));
@@ -57,13 +57,16 @@ fn has_same_definition(own: &Index<'_>, above: &Index<'_>) -> bool {
         (index.method, index.unique, index.nulls_distinct, index.immediate, Vec::from_iter(columns))
     };
     let expressions = |index: &Index<'_>| {
-        let keys = index.on_expressions.into_iter().flat_map(|own| &own.keys).zip(&index.columns);
+        let keys =
+            index.on_expressions.into_iter().flat_map(|expression_index| &expression_index.keys).zip(&index.columns);
         let computed = keys.filter(|(_, column)| column.number == 0).map(|(key, _)| key.expr.clone());
-        Vec::from_iter(computed.chain(index.on_expressions.and_then(|own| own.predicate.clone())))
+        Vec::from_iter(
+            computed.chain(index.on_expressions.and_then(|expression_index| expression_index.predicate.clone())),
+        )
     };
-    let (ours, theirs) = (expressions(own), expressions(above));
-    shape(own) == shape(above)
-        && own.on_expressions.is_none_or(|own| own.exclusion.is_none())
+    let (ours, theirs) = (expressions(index), expressions(above));
+    shape(index) == shape(above)
+        && index.on_expressions.is_none_or(|expression_index| expression_index.exclusion.is_none())
         && ours.len() == theirs.len()
         && ours.iter().zip(&theirs).all(|(one, other)| pg::binding::same_expression(one, other))
 }
@@ -71,7 +74,7 @@ fn has_same_definition(own: &Index<'_>, above: &Index<'_>) -> bool {
 /// Returns whether the index `link.own` of `table` has the definition of the index `link.above` of `parent`.
 fn matches(table: &TableDescriptor, parent: &TableDescriptor, link: IndexLink) -> bool {
     let pair = described(table, link.own).zip(described(parent, link.above));
-    pair.is_some_and(|(own, above)| has_same_definition(&own, &above))
+    pair.is_some_and(|(index, above)| has_same_definition(&index, &above))
 }
 
 /// Returns the name of a key column of the primary key `above` that allows NULL in the partition `table`.
@@ -206,28 +209,28 @@ async fn provide(
 ) -> SqlResult<bool> {
     let (table, parent) = (current(pending, table)?, current(pending, parent)?);
     let links = index_links(&pending.catalog, &table);
-    let found = table.index_ids().into_iter().find(|&own| {
-        links.iter().all(|link| link.own != own || link.above == above)
-            && matches(&table, &parent, IndexLink { own, above })
-            && (table.is_key_index(own) || !parent.is_key_index(above))
-            && (table.is_valid_index(own) || occasion != IndexCloneReason::Attach)
+    let found = table.index_ids().into_iter().find(|&index_id| {
+        links.iter().all(|link| link.own != index_id || link.above == above)
+            && matches(&table, &parent, IndexLink { own: index_id, above })
+            && (table.is_key_index(index_id) || !parent.is_key_index(above))
+            && (table.is_valid_index(index_id) || occasion != IndexCloneReason::Attach)
             && nullable_key(&table, &parent, above).is_none()
     });
-    let own = match found {
-        Some(own) => own,
+    let index_id = match found {
+        Some(index_id) => index_id,
         None => Box::pin(copy(place, pending, &table, &parent, above)).await?,
     };
     let is_copy = found.is_none() || occasion == IndexCloneReason::NewPartition;
     if let Some(names) = parent.annotation(AnnotationKind::IndexColumnNames, above).filter(|_| is_copy) {
         let (now, names) = (current(pending, table.id)?, Some(names.to_owned()));
-        change(pending, &now, |new| new.annotate(AnnotationKind::IndexColumnNames, own, names));
+        change(pending, &now, |new| new.annotate(AnnotationKind::IndexColumnNames, index_id, names));
     }
     if found.is_none() {
         extend(place, pending, &table, false).await?;
     }
     let table = current(pending, table.id)?;
-    add_link(pending, &table, IndexLink { own, above }, is_copy);
-    Ok(table.is_valid_index(own))
+    add_link(pending, &table, IndexLink { own: index_id, above }, is_copy);
+    Ok(table.is_valid_index(index_id))
 }
 
 /// Returns the name that PostgreSQL generates for a copy on `table` of the index `above` of `parent`. It derives from
@@ -241,7 +244,8 @@ pub(crate) fn name_of_copy(
     let (original, mut parts) = (described(parent, above)?, Vec::new());
     for (at, name) in original.attribute_names(parent).into_iter().enumerate() {
         let is_computed = original.columns.get(at).is_some_and(|column| column.number == 0);
-        let key = original.on_expressions.and_then(|own| own.keys.get(at)).filter(|_| is_computed);
+        let key =
+            original.on_expressions.and_then(|expression_index| expression_index.keys.get(at)).filter(|_| is_computed);
         let derived = key.and_then(|key| pg::column_name(&catalog.without_aliases(&key.expr)));
         index::push_name_part(&mut parts, derived.as_deref().unwrap_or(name));
     }
@@ -289,33 +293,33 @@ fn resolve(catalog: &CatalogSnapshot, name: &RelationName) -> SqlResult<(Table, 
 
 /// Runs ALTER INDEX `above` ATTACH PARTITION `own`. Fails with 55000 if either has no room for the other, and with
 /// 42P17 if their definitions differ.
-pub fn attach(pending: &mut PendingDdl, above: &RelationName, own: &RelationName) -> SqlResult<()> {
+pub fn attach(pending: &mut PendingDdl, above: &RelationName, name: &RelationName) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
-    let ((parent, above_id), (table, own_id)) = (resolve(&catalog, above)?, resolve(&catalog, own)?);
+    let ((parent, above_id), (table, own_id)) = (resolve(&catalog, above)?, resolve(&catalog, name)?);
     let (link, links) = (IndexLink { own: own_id, above: above_id }, index_links(&catalog, &table));
-    let is_partition = catalog.partitioned(table.id).is_some_and(|known| known.id == parent.id);
-    let (own, above) = (&own.name, &above.name);
+    let is_partition = catalog.partitioned(table.id).is_some_and(|current_parent| current_parent.id == parent.id);
+    let (own_name, above) = (&name.name, &above.name);
     let (taken, different) = (SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, SqlState("42P17"));
     let (state, detail) = if !is_partition {
-        (taken, format!("Index \"{own}\" is not an index on any partition of table \"{}\".", parent.name))
+        (taken, format!("Index \"{own_name}\" is not an index on any partition of table \"{}\".", parent.name))
     } else if links.contains(&link) {
         return validate(pending, parent.id, above_id);
     } else if links.iter().any(|other| other.above == above_id) {
         (taken, format!("Another index is already attached for partition \"{}\".", table.name))
     } else if links.iter().any(|other| other.own == own_id) {
-        (taken, format!("Index \"{own}\" is already attached to another index."))
+        (taken, format!("Index \"{own_name}\" is already attached to another index."))
     } else if !matches(&table, &parent, link) {
         (different, "The index definitions do not match.".to_owned())
     } else if parent.is_key_index(above_id) && !table.is_key_index(own_id) {
         let constraint = format!("The index \"{above}\" belongs to a constraint in table \"{}\"", parent.name);
-        (different, format!("{constraint} but no constraint exists for index \"{own}\"."))
+        (different, format!("{constraint} but no constraint exists for index \"{own_name}\"."))
     } else if let Some(column) = nullable_key(&table, &parent, above_id) {
         (different, format!("Column \"{column}\" of relation \"{}\" is not marked NOT NULL.", table.name))
     } else {
         add_link(pending, &table, link, false);
         return validate(pending, parent.id, above_id);
     };
-    let message = format!("cannot attach index \"{own}\" as a partition of index \"{above}\"");
+    let message = format!("cannot attach index \"{own_name}\" as a partition of index \"{above}\"");
     Err(SqlError::new(state, message).with_detail(detail))
 }
 

@@ -47,18 +47,18 @@ pub async fn run(
     }
     let object = catalog.unqualified(Class::Publication, &statement.name)?;
     Securable::object(object).iter().try_for_each(|found| catalog.check_owner(found))?;
-    let mut own = object.publication().cloned().unwrap_or_default();
+    let mut publication = object.publication().cloned().unwrap_or_default();
     let mut name = object.name.clone();
     match &statement.action {
         PublicationAction::Create(..) => {}
-        PublicationAction::Comment(text) => own.comment.clone_from(text),
+        PublicationAction::Comment(text) => publication.comment.clone_from(text),
         PublicationAction::Rename(new) => {
             check_unused(&catalog, Class::Publication, new)?;
             name.clone_from(new);
         }
         PublicationAction::SetParameters(parameters) => {
-            set_parameters(&mut own, *parameters);
-            check_partitioned_tables(&catalog, object, &own)?;
+            set_parameters(&mut publication, *parameters);
+            check_partitioned_tables(&catalog, object, &publication)?;
         }
         PublicationAction::Drop(members) => {
             check_members(&catalog, object, members, false)?;
@@ -70,7 +70,7 @@ pub async fn run(
         }
     }
     // Each change makes a new version of the publication, so that two concurrent ones conflict.
-    pending.put_object(Arc::new(ObjectDescriptor { name, ..object.changed(Properties::Publication(own)) }));
+    pending.put_object(Arc::new(ObjectDescriptor { name, ..object.changed(Properties::Publication(publication)) }));
     Ok(Vec::new())
 }
 
@@ -88,14 +88,17 @@ async fn create(
 ) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     catalog.check(&catalog.own_database(), acl::CREATE)?;
-    if !catalog.is_superuser() && members.is_none_or(|own| !own.schemas.is_empty()) {
+    if !catalog.is_superuser() && members.is_none_or(|members| !members.schemas.is_empty()) {
         let scope = if members.is_none() { "ALL TABLES" } else { "TABLES IN SCHEMA" };
         return Err(denied(format!("must be superuser to create FOR {scope} publication")));
     }
     check_unused(&catalog, Class::Publication, &statement.name)?;
-    let mut own = Publication { all_tables: members.is_none(), ..Publication::default() };
-    set_parameters(&mut own, PublicationParameters { publish: parameters.publish.or(Some([true; 4])), ..parameters });
-    let (id, properties) = (gateway.new_ids(1).await?, Some(Properties::Publication(own)));
+    let mut properties = Publication { all_tables: members.is_none(), ..Publication::default() };
+    set_parameters(
+        &mut properties,
+        PublicationParameters { publish: parameters.publish.or(Some([true; 4])), ..parameters },
+    );
+    let (id, properties) = (gateway.new_ids(1).await?, Some(Properties::Publication(properties)));
     let object =
         Arc::new(ObjectDescriptor::with_properties(id, ObjectKind::Publication, statement.name.clone(), properties));
     pending.put_object(Arc::clone(&object));
@@ -105,11 +108,11 @@ async fn create(
     Ok(())
 }
 
-fn set_parameters(own: &mut Publication, parameters: PublicationParameters) {
+fn set_parameters(publication: &mut Publication, parameters: PublicationParameters) {
     if let Some(operations) = parameters.publish {
-        [own.insert, own.update, own.delete, own.truncate] = operations;
+        [publication.insert, publication.update, publication.delete, publication.truncate] = operations;
     }
-    own.via_root = parameters.via_root.unwrap_or(own.via_root);
+    publication.via_root = parameters.via_root.unwrap_or(publication.via_root);
 }
 
 /// Fails with 22023 if the new parameters would ignore the row filter or column list of a partitioned table.
@@ -139,7 +142,7 @@ fn check_members(catalog: &CatalogSnapshot, object: &Object, members: &MemberLis
     if adds && !members.schemas.is_empty() && !catalog.is_superuser() {
         return Err(denied("must be superuser to add or set schemas"));
     }
-    if object.publication().is_some_and(|own| own.all_tables) {
+    if object.publication().is_some_and(|publication| publication.all_tables) {
         let message = format!("publication \"{}\" is defined as FOR ALL TABLES", object.name);
         let kind = if members.schemas.is_empty() { "Tables" } else { "Schemas" };
         return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
@@ -177,20 +180,21 @@ fn tables<'a, 'c>(
         let table = resolve(clause)?;
         let is_alone = clause.only || table.family.partitioned_by.is_some();
         for member in if is_alone { vec![table] } else { catalog.descendants(table.id) } {
-            let conflict = match found.iter().find(|(known, _)| known.id == member.id).map(|(_, earlier)| *earlier) {
-                Some(earlier) if earlier.filter.is_some() || clause.filter.is_some() => "WHERE clauses",
-                Some(earlier) if !earlier.columns.is_empty() || !clause.columns.is_empty() => "column lists",
-                Some(_) => continue,
-                None => {
-                    let name = pg::ddl::RelationName::qualified(&member.schema, &member.name);
-                    let is_named = member.id == table.id;
-                    found.push((
-                        if is_named { table } else { resolve(&TableClause { name, ..clause.clone() })? },
-                        clause,
-                    ));
-                    continue;
-                }
-            };
+            let conflict =
+                match found.iter().find(|(candidate, _)| candidate.id == member.id).map(|(_, earlier)| *earlier) {
+                    Some(earlier) if earlier.filter.is_some() || clause.filter.is_some() => "WHERE clauses",
+                    Some(earlier) if !earlier.columns.is_empty() || !clause.columns.is_empty() => "column lists",
+                    Some(_) => continue,
+                    None => {
+                        let name = pg::ddl::RelationName::qualified(&member.schema, &member.name);
+                        let is_named = member.id == table.id;
+                        found.push((
+                            if is_named { table } else { resolve(&TableClause { name, ..clause.clone() })? },
+                            clause,
+                        ));
+                        continue;
+                    }
+                };
             let message = format!("conflicting or redundant {conflict} for table \"{}\"", member.name);
             return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
         }
@@ -219,7 +223,7 @@ fn drop_members(pending: &mut PendingDdl, publication: &Object, members: &Member
         if !clause.columns.is_empty() {
             return Err(SqlError::syntax("column list must not be specified in ALTER PUBLICATION ... DROP"));
         }
-        let member = catalog.listed_tables(publication.id).find(|(_, own, _)| own.id == table.id);
+        let member = catalog.listed_tables(publication.id).find(|(_, candidate, _)| candidate.id == table.id);
         let (member, ..) = member.ok_or_else(|| absent(format!("relation \"{}\" is", table.name)))?;
         if clause.filter.is_some() {
             return Err(SqlError::syntax("cannot use a WHERE clause when removing a table from a publication"));
@@ -227,7 +231,7 @@ fn drop_members(pending: &mut PendingDdl, publication: &Object, members: &Member
         pending.drop_object(member.id);
     }
     for Securable { name, .. } in schemas {
-        let member = catalog.listed_schemas(publication.id).find(|own| own.schema == name);
+        let member = catalog.listed_schemas(publication.id).find(|schema| schema.schema == name);
         pending.drop_object(member.ok_or_else(|| absent(format!("tables from schema \"{name}\" are")))?.id);
     }
     Ok(())
@@ -243,7 +247,7 @@ async fn put_members(
     let replaces = matches!(statement.action, PublicationAction::Set(_));
     let (catalog, mut new) = (Arc::clone(&pending.catalog), new_members(pending, (publication, members), statement)?);
     for old in catalog.users_of(publication.id) {
-        let is_same = |own: &ObjectDescriptor| (&own.tables, &own.schema) == (&old.tables, &old.schema);
+        let is_same = |object: &ObjectDescriptor| (&object.tables, &object.schema) == (&old.tables, &old.schema);
         match new.iter().position(is_same) {
             Some(_) if !replaces => {
                 let table = old.tables.first().and_then(|id| catalog.by_id(*id));
@@ -286,12 +290,13 @@ fn new_members(
     let has_schemas = !schemas.is_empty() || (keeps_schemas && catalog.listed_schemas(publication.id).next().is_some());
     for (table, clause) in tables(catalog, &members.tables, |clause| publishable(catalog, clause))? {
         check_clauses(publication, table, clause, has_schemas)?;
-        let filter = clause.filter.as_ref().map(|own| row_filter(pending, table, own, &statement.sql)).transpose()?;
+        let filter =
+            clause.filter.as_ref().map(|filter| row_filter(pending, table, filter, &statement.sql)).transpose()?;
         let read = filter.iter().flat_map(|text| table.read_by(text));
         let filter_columns = read.map(|at| table.columns[at].id).collect();
         let listed = PublishedTable { columns: column_list(table, &clause.columns)?, filter, filter_columns };
-        let own = member(ObjectKind::PublishedTable, Some(Properties::PublishedTable(listed)));
-        new.push(ObjectDescriptor { tables: vec![table.id], ..own });
+        let new_member = member(ObjectKind::PublishedTable, Some(Properties::PublishedTable(listed)));
+        new.push(ObjectDescriptor { tables: vec![table.id], ..new_member });
     }
     for Securable { name, .. } in schemas {
         let message = format!("cannot add schema \"{name}\" to publication");
@@ -307,8 +312,8 @@ fn new_members(
 
 /// Fails with 22023 if the publication would ignore the row filter or the column list of a table.
 fn check_clauses(publication: &Object, table: &Table, clause: &TableClause, has_schemas: bool) -> SqlResult<()> {
-    let is_ignored =
-        table.family.partitioned_by.is_some() && !publication.publication().is_some_and(|own| own.via_root);
+    let is_ignored = table.family.partitioned_by.is_some()
+        && !publication.publication().is_some_and(|properties| properties.via_root);
     if is_ignored && clause.filter.is_some() {
         return Err(invalid(
             format!("cannot use publication WHERE clause for relation \"{}\"", table.name),
@@ -331,8 +336,8 @@ fn check_clauses(publication: &Object, table: &Table, clause: &TableClause, has_
 fn column_list(table: &Table, names: &[String]) -> SqlResult<Vec<u32>> {
     let mut ids = Vec::new();
     for name in names {
-        let refusal = |state, what: &str| {
-            Err(SqlError::new(state, format!("{what} column \"{name}\" in publication column list")))
+        let refusal = |state, description: &str| {
+            Err(SqlError::new(state, format!("{description} column \"{name}\" in publication column list")))
         };
         if SYSTEM_COLUMNS.contains(&name.as_str()) {
             return refusal(SqlState::INVALID_COLUMN_REFERENCE, "cannot use system");
@@ -369,7 +374,8 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
     let mut changed = Vec::new();
     for table in pending.tables_since(before) {
         let Some(old) = before.by_id(table.id) else { continue };
-        for (member, listed) in pending.catalog.users_of(table.id).filter_map(|own| Some((own, own.published_table()?)))
+        for (member, listed) in
+            pending.catalog.users_of(table.id).filter_map(|dependent| Some((dependent, dependent.published_table()?)))
         {
             if !table.is_publishable() {
                 let message =
@@ -381,14 +387,14 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
             for was in old
                 .columns
                 .iter()
-                .filter(|own| listed.columns.contains(&own.id) || listed.filter_columns.contains(&own.id))
+                .filter(|column| listed.columns.contains(&column.id) || listed.filter_columns.contains(&column.id))
             {
-                let Some(now) = table.columns.iter().find(|own| own.id == was.id) else { continue };
+                let Some(now) = table.columns.iter().find(|column| column.id == was.id) else { continue };
                 if now.column_type != was.column_type {
-                    let shown = member.own_address().map(|address| before.described(address)).unwrap_or_default();
+                    let description = member.own_address().map(|address| before.described(address)).unwrap_or_default();
                     let message = "cannot alter type of a column used by a publication WHERE clause";
                     return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)
-                        .with_detail(format!("{shown} depends on column \"{}\"", was.name)));
+                        .with_detail(format!("{description} depends on column \"{}\"", was.name)));
                 }
                 if let Some(text) = filter.as_mut().filter(|_| now.name != was.name) {
                     *text = pg::binding::rename_column(text, &was.name, &now.name)?;

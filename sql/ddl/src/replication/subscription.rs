@@ -23,54 +23,56 @@ pub fn changed(catalog: &CatalogSnapshot, statement: &SubscriptionStatement) -> 
             return Err(denied("must be superuser to create subscriptions"));
         }
         check_unused(catalog, Class::Subscription, &name)?;
-        let mut own = Subscription {
+        let mut properties = Subscription {
             connection: connection.clone(),
             slot_name: Some(name.clone()),
             enabled: options.enabled.unwrap_or(true),
             synchronous_commit: "off".to_owned(),
             ..Subscription::default()
         };
-        edit_publications(&mut own.publications, PublicationEdit::Set, publications, &name)?;
-        set_options(&mut own, options);
-        let properties = Some(Properties::Subscription(own));
+        edit_publications(&mut properties.publications, PublicationEdit::Set, publications, &name)?;
+        set_options(&mut properties, options);
+        let properties = Some(Properties::Subscription(properties));
         return Ok(ObjectDescriptor::with_properties(0, ObjectKind::Subscription, name, properties));
     }
     let object = catalog.unqualified(Class::Subscription, &name)?;
     Securable::object(object).iter().try_for_each(|found| catalog.check_owner(found))?;
-    let mut own = object.subscription().cloned().unwrap_or_default();
-    check_state(&own, statement)?;
+    let mut subscription = object.subscription().cloned().unwrap_or_default();
+    check_state(&subscription, statement)?;
     match &statement.action {
         SubscriptionAction::Create { .. } | SubscriptionAction::Drop { .. } | SubscriptionAction::Refresh(_) => {}
-        SubscriptionAction::SetOptions(options) => set_options(&mut own, options),
-        SubscriptionAction::SetConnection(connection) => own.connection.clone_from(connection),
+        SubscriptionAction::SetOptions(options) => set_options(&mut subscription, options),
+        SubscriptionAction::SetConnection(connection) => subscription.connection.clone_from(connection),
         SubscriptionAction::ChangePublications(edit, names, _) => {
-            edit_publications(&mut own.publications, *edit, names, &name)?;
+            edit_publications(&mut subscription.publications, *edit, names, &name)?;
         }
-        SubscriptionAction::Enable(enabled) => own.enabled = *enabled,
-        SubscriptionAction::Skip(lsn) => own.skip_lsn = lsn.as_deref().map_or(Ok(0), skipped_lsn)?,
-        SubscriptionAction::Comment(text) => own.comment.clone_from(text),
+        SubscriptionAction::Enable(enabled) => subscription.enabled = *enabled,
+        SubscriptionAction::Skip(lsn) => subscription.skip_lsn = lsn.as_deref().map_or(Ok(0), skipped_lsn)?,
+        SubscriptionAction::Comment(text) => subscription.comment.clone_from(text),
         SubscriptionAction::Rename(new) => {
             check_unused(catalog, Class::Subscription, new)?;
             name.clone_from(new);
         }
     }
-    Ok(ObjectDescriptor { name, ..object.changed(Properties::Subscription(own)) })
+    Ok(ObjectDescriptor { name, ..object.changed(Properties::Subscription(subscription)) })
 }
 
 /// Fails with 55000 if the statement needs an enabled or a disabled subscription, or one with a slot.
-fn check_state(own: &Subscription, statement: &SubscriptionStatement) -> SqlResult<()> {
+fn check_state(subscription: &Subscription, statement: &SubscriptionStatement) -> SqlResult<()> {
     let refused = |message: &str| SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
     Err(match &statement.action {
-        SubscriptionAction::SetOptions(options) if own.enabled && options.slot_name == Some(None) => {
+        SubscriptionAction::SetOptions(options) if subscription.enabled && options.slot_name == Some(None) => {
             refused("cannot set slot_name = NONE for enabled subscription")
         }
-        SubscriptionAction::Enable(true) if own.slot_name.is_none() => {
+        SubscriptionAction::Enable(true) if subscription.slot_name.is_none() => {
             refused("cannot enable subscription that does not have a slot name")
         }
-        SubscriptionAction::Refresh(_) if !own.enabled => {
+        SubscriptionAction::Refresh(_) if !subscription.enabled => {
             refused("ALTER SUBSCRIPTION ... REFRESH is not allowed for disabled subscriptions")
         }
-        SubscriptionAction::ChangePublications(edit, ..) if !own.enabled && statement.fetches_tables().is_some() => {
+        SubscriptionAction::ChangePublications(edit, ..)
+            if !subscription.enabled && statement.fetches_tables().is_some() =>
+        {
             let verb = match edit {
                 PublicationEdit::Set => "SET",
                 PublicationEdit::Add => "ADD",
@@ -83,15 +85,15 @@ fn check_state(own: &Subscription, statement: &SubscriptionStatement) -> SqlResu
     })
 }
 
-fn set_options(own: &mut Subscription, options: &SubscriptionOptions) {
-    own.binary = options.binary.unwrap_or(own.binary);
-    own.streaming = options.streaming.unwrap_or(own.streaming);
-    own.disable_on_error = options.disable_on_error.unwrap_or(own.disable_on_error);
+fn set_options(subscription: &mut Subscription, options: &SubscriptionOptions) {
+    subscription.binary = options.binary.unwrap_or(subscription.binary);
+    subscription.streaming = options.streaming.unwrap_or(subscription.streaming);
+    subscription.disable_on_error = options.disable_on_error.unwrap_or(subscription.disable_on_error);
     if let Some(slot_name) = &options.slot_name {
-        own.slot_name.clone_from(slot_name);
+        subscription.slot_name.clone_from(slot_name);
     }
     if let Some(level) = &options.synchronous_commit {
-        own.synchronous_commit.clone_from(level);
+        subscription.synchronous_commit.clone_from(level);
     }
 }
 
@@ -110,7 +112,7 @@ fn edit_publications(
     }
     let invalid = SqlState("42P17");
     for name in names {
-        let (state, is) = match (list.iter().position(|known| known == name), edit) {
+        let (state, is) = match (list.iter().position(|candidate| candidate == name), edit) {
             (None, PublicationEdit::Drop) => (invalid, "is not"),
             (Some(at), PublicationEdit::Drop) => {
                 list.remove(at);

@@ -26,8 +26,8 @@ fn skipped(error: SqlError, if_exists: bool) -> SqlResult<Option<SqlError>> {
 }
 
 /// Returns error 55000: the column is not of the kind `what`.
-fn is_not(table: &Table, column: &str, what: &str) -> SqlError {
-    let message = format!("column \"{column}\" of relation \"{}\" is not {what}", table.name);
+fn is_not(table: &Table, column: &str, description: &str) -> SqlError {
+    let message = format!("column \"{column}\" of relation \"{}\" is not {description}", table.name);
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
@@ -108,8 +108,8 @@ fn with_partitions(pending: &PendingDdl, table: &Table, only: bool) -> Vec<Table
 
 /// Runs ALTER CONSTRAINT: changes whether a foreign key is deferrable, on the table and on its partitions.
 pub(crate) fn set_deferral(pending: &mut PendingDdl, table: &Table, name: &str, deferral: Deferral) -> SqlResult<()> {
-    let refused = |state, why: &str| {
-        Err(SqlError::new(state, format!("constraint \"{name}\" of relation \"{}\" {why}", table.name)))
+    let refused = |state, reason: &str| {
+        Err(SqlError::new(state, format!("constraint \"{name}\" of relation \"{}\" {reason}", table.name)))
     };
     let key = match table.foreign_keys.iter().find(|key| key.name == name) {
         Some(key) if pending.catalog.inherited_key(table, key).is_none() => key,
@@ -121,12 +121,12 @@ pub(crate) fn set_deferral(pending: &mut PendingDdl, table: &Table, name: &str, 
     };
     for member in with_partitions(pending, table, false) {
         let mut new = foreign_key::next(&member);
-        let own = new
+        let foreign_key = new
             .foreign_keys
             .iter_mut()
-            .filter(|own| own.is_like((&member, table), key))
-            .min_by_key(|own| own.name != name);
-        own.into_iter().for_each(|own| own.deferral = deferral);
+            .filter(|foreign_key| foreign_key.is_like((&member, table), key))
+            .min_by_key(|foreign_key| foreign_key.name != name);
+        foreign_key.into_iter().for_each(|foreign_key| foreign_key.deferral = deferral);
         pending.put(Arc::new(new));
     }
     Ok(())
@@ -186,7 +186,8 @@ pub(crate) fn switch_triggers(
 
 /// Runs ENABLE or DISABLE RULE. `state` is the rule's new `ev_enabled`. Fails with 42704 for an unknown rule.
 pub(crate) fn switch_rule(pending: &mut PendingDdl, table: &Table, name: &str, state: char) -> SqlResult<()> {
-    let is_it = |own: &&Object| own.kind == ObjectKind::Rule && own.rule_of == Some(table.id) && own.name == name;
+    let is_it =
+        |object: &&Object| object.kind == ObjectKind::Rule && object.rule_of == Some(table.id) && object.name == name;
     let Some(rule) = pending.catalog.users_of(table.id).find(is_it).map(|rule| rule.id) else {
         let message = format!("rule \"{name}\" for relation \"{}\" does not exist", table.name);
         return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));

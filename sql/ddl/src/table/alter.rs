@@ -379,7 +379,7 @@ impl AlterScope<'_> {
         }
         let converted = conversion(pending, (&self.conversions.original(table), &mut new), at, using)?;
         crate::expressions::follow_type(pending, &mut new, at)?;
-        new.checks.iter().try_for_each(|known| Expression::check(&known.expr, &new).map(drop))?;
+        new.checks.iter().try_for_each(|check| Expression::check(&check.expr, &new).map(drop))?;
         let keeps_rows = using.is_none()
             && !indexed
             && !is_computed_from(table, &new, at)
@@ -540,11 +540,11 @@ fn not_for_identity(table: &TableDescriptor, column: &ColumnDescriptor) -> SqlEr
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
-fn cannot_cast(what: &str, column: &ColumnDescriptor, to: ColumnType) -> SqlError {
+fn cannot_cast(description: &str, column: &ColumnDescriptor, to: ColumnType) -> SqlError {
     let name = to.pg_type.sql_name();
-    let message = format!("{what} \"{}\" cannot be cast automatically to type {name}", column.name);
+    let message = format!("{description} \"{}\" cannot be cast automatically to type {name}", column.name);
     let error = SqlError::new(SqlState::DATATYPE_MISMATCH, message);
-    match what {
+    match description {
         "column" => error.with_hint(format!("You might need to specify \"USING {}::{name}\".", quoted(&column.name))),
         _ => error,
     }
@@ -553,7 +553,8 @@ fn cannot_cast(what: &str, column: &ColumnDescriptor, to: ColumnType) -> SqlErro
 /// Returns whether every stored value of type `from` is also a valid stored value of type `to`.
 fn keeps_values(from: ColumnType, to: ColumnType) -> bool {
     let is_text = |column_type: ColumnType| matches!(column_type.pg_type, PgType::Text | PgType::Varchar);
-    let width = |pg_type: PgType| [PgType::Int2, PgType::Int4, PgType::Int8].iter().position(|known| *known == pg_type);
+    let width =
+        |pg_type: PgType| [PgType::Int2, PgType::Int4, PgType::Int8].iter().position(|candidate| *candidate == pg_type);
     match (width(from.pg_type), width(to.pg_type)) {
         (Some(from), Some(to)) => return from <= to,
         (None, None) => {}
@@ -577,13 +578,13 @@ fn is_binary_coercible(from: ColumnType, to: ColumnType) -> bool {
 
 /// After the columns of `parent` have moved, updates their positions in the foreign keys that reference it. `kept[i]`
 /// is the old position of the column that is now at position `i`.
-pub(crate) fn moved_columns(pending: &mut PendingDdl, parent: &Table, kept: &[usize]) {
+pub(crate) fn moved_columns(pending: &mut PendingDdl, parent: &Table, kept_positions: &[usize]) {
     for child in parent.family.referrers.iter().filter(|child| **child != parent.id) {
         let Some(table) = pending.catalog.by_id(*child) else { continue };
         let mut new = foreign_key::next(table);
         let keys = new.foreign_keys.iter_mut().filter(|key| key.parent == parent.id);
         for at in keys.flat_map(|key| &mut key.referenced) {
-            *at = kept.iter().position(|known| known == at).unwrap_or_default();
+            *at = kept_positions.iter().position(|candidate| candidate == at).unwrap_or_default();
         }
         pending.put(Arc::new(new));
     }
@@ -620,7 +621,7 @@ fn rename_constraint(pending: &mut PendingDdl, table: &Table, old: &str, name: S
     let indexes = new.indexes.iter_mut().filter(|index| index.constraint).map(|index| &mut index.name);
     let exclusions = new.expression_indexes.iter_mut().filter(|index| index.exclusion.is_some());
     let indexes = indexes.chain(exclusions.map(|index| &mut index.name));
-    let found = checks.chain(keys).chain(indexes).chain(&mut new.primary_key).find(|known| *known == old);
+    let found = checks.chain(keys).chain(indexes).chain(&mut new.primary_key).find(|candidate| *candidate == old);
     let found = found.ok_or_else(|| {
         let message = format!("constraint \"{old}\" for table \"{}\" does not exist", table.name);
         SqlError::new(SqlState::UNDEFINED_OBJECT, message)
@@ -644,8 +645,8 @@ pub fn rename_relation(pending: &mut PendingDdl, table: &Table, old: &str, name:
     indexes
         .chain(&mut new.primary_key)
         .chain([&mut new.name])
-        .filter(|known| *known == old)
-        .for_each(|known| name.clone_into(known));
+        .filter(|candidate| *candidate == old)
+        .for_each(|listed_name| name.clone_into(listed_name));
     pending.put(Arc::new(new));
     Ok(())
 }

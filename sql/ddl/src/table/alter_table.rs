@@ -256,7 +256,9 @@ fn hide_missing_values(
     }
     let zone = &place.transaction.settings.time_zone;
     let rewritten = super::rewrite_reason::of(before, (table, only), actions, place.session_snapshot, zone);
-    for member in members.into_iter().filter(|own| rewritten.iter().any(|(oid, _)| *oid == own.address().oid)) {
+    for member in
+        members.into_iter().filter(|candidate| rewritten.iter().any(|(oid, _)| *oid == candidate.address().oid))
+    {
         let mut new = foreign_key::next(member);
         new.hide_missing_values();
         pending.put(Arc::new(new));
@@ -270,7 +272,9 @@ fn check_target(catalog: &CatalogSnapshot, table: &Table, action: &AlterAction) 
         AlterAction::AlterColumn(name, _) => ("alter", name),
         AlterAction::RenameColumn { old, .. } => ("rename", old),
         AlterAction::SwitchTriggers(pg::ddl::TriggerSelection::Named(name), _)
-            if system::relations::internal_triggers::of(catalog, table).iter().any(|own| own.name() == *name) =>
+            if system::relations::internal_triggers::of(catalog, table)
+                .iter()
+                .any(|trigger| trigger.name() == *name) =>
         {
             return Err(SqlError::unsupported("ENABLE or DISABLE of one internal trigger")
                 .with_hint("DISABLE TRIGGER ALL turns off all foreign keys of the table."));
@@ -287,7 +291,7 @@ fn check_target(catalog: &CatalogSnapshot, table: &Table, action: &AlterAction) 
 fn skipped_column(table: &Table, action: &AlterAction) -> SqlResult<Option<SqlError>> {
     let AlterAction::AddColumn { column, if_not_exists, .. } = action else { return Ok(None) };
     let message = format!("column \"{}\" of relation \"{}\" already exists", column.name, table.name);
-    match (table.visible().any(|(_, known)| known.name == column.name), if_not_exists) {
+    match (table.visible().any(|(_, candidate)| candidate.name == column.name), if_not_exists) {
         (false, _) => Ok(None),
         (true, true) => {
             Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_COLUMN, format!("{message}, skipping"))))
@@ -345,7 +349,7 @@ fn without_superseded(
     table: &Table,
     actions: &[AlterAction],
 ) -> SqlResult<Vec<AlterAction>> {
-    let mut kept = Vec::with_capacity(actions.len());
+    let mut kept_actions = Vec::with_capacity(actions.len());
     for (at, action) in actions.iter().enumerate() {
         if let AlterAction::AlterColumn(name, ColumnAction::SetType { type_name, .. }) = action
             && let Some(column) = table.position(name)
@@ -358,10 +362,10 @@ fn without_superseded(
                 return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             }
         } else {
-            kept.push(action.clone());
+            kept_actions.push(action.clone());
         }
     }
-    Ok(kept)
+    Ok(kept_actions)
 }
 
 /// Returns the positions of the columns that the USING clauses of ALTER COLUMN TYPE read.

@@ -25,10 +25,14 @@ fn names(catalog: &CatalogSnapshot) -> SqlResult<AnalyzerCatalog> {
 
 /// Returns the collation of a column with this type and COLLATE clause, or `None` if the type has no collations. Fails
 /// with 42704 for an unknown collation, and with 42804 for a clause on such a type.
-fn resolve(catalog: &CatalogSnapshot, of: ColumnType, clause: Option<&RelationName>) -> SqlResult<Option<Collation>> {
+fn resolve(
+    catalog: &CatalogSnapshot,
+    column_type: ColumnType,
+    clause: Option<&RelationName>,
+) -> SqlResult<Option<Collation>> {
     let parts = clause.map(|name| Vec::from_iter(name.schema.iter().chain([&name.name]).cloned()));
     let schemas = catalog.searched().lookup_order();
-    Ok(names(catalog)?.collation_for_column(of.pg_type.oid(), parts.as_deref(), &schemas)?)
+    Ok(names(catalog)?.collation_for_column(column_type.pg_type.oid(), parts.as_deref(), &schemas)?)
 }
 
 /// Sets the collation of the column at position `at`, from its type and its COLLATE clause. Fails with 42704 for an
@@ -39,17 +43,21 @@ pub fn set(
     at: usize,
     clause: Option<&RelationName>,
 ) -> SqlResult<()> {
-    let (id, of) = (table.columns[at].id, table.columns[at].column_type);
-    let is_built_in = object_of(of.pg_type.oid()).is_none();
+    let (id, column_type) = (table.columns[at].id, table.columns[at].column_type);
+    let is_built_in = object_of(column_type.pg_type.oid()).is_none();
     let is_bytewise = clause.is_none() && is_built_in && catalog.default_collation().collator.is_none();
-    let found = if is_bytewise { None } else { resolve(catalog, of, clause)? };
-    let is_implied = |own: &Collation| {
-        let of_type = resolve(catalog, of, None).ok().flatten();
-        of_type == Some(*own) && (is_built_in || own.oid == DEFAULT)
+    let found = if is_bytewise { None } else { resolve(catalog, column_type, clause)? };
+    let is_implied = |collation: &Collation| {
+        let of_type = resolve(catalog, column_type, None).ok().flatten();
+        of_type == Some(*collation) && (is_built_in || collation.oid == DEFAULT)
     };
-    table.annotate(AnnotationKind::Collation, id, found.filter(|own| !is_implied(own)).map(|own| own.oid.to_string()));
+    table.annotate(
+        AnnotationKind::Collation,
+        id,
+        found.filter(|collation| !is_implied(collation)).map(|collation| collation.oid.to_string()),
+    );
     let column = &mut table.columns[at];
-    column.collator = found.and_then(|own| own.collator).filter(|_| of.has_collated_keys());
+    column.collator = found.and_then(|collation| collation.collator).filter(|_| column_type.has_collated_keys());
     column.has_legacy_keys &= column.collator.is_none();
     Ok(())
 }
@@ -57,25 +65,27 @@ pub fn set(
 /// Fails with 42P21 unless two definitions of a column of type `of` mean the same collation. `what` names the column.
 pub fn check_same(
     catalog: &CatalogSnapshot,
-    of: ColumnType,
+    column_type: ColumnType,
     clauses: [Option<&RelationName>; 2],
-    what: &str,
+    description: &str,
 ) -> SqlResult<()> {
-    let oid = |clause| resolve(catalog, of, clause).map(|found| found.map_or(DEFAULT, |own| own.oid));
+    let oid =
+        |clause| resolve(catalog, column_type, clause).map(|found| found.map_or(DEFAULT, |collation| collation.oid));
     if clauses == [None, None] || oid(clauses[0])? == oid(clauses[1])? {
         return Ok(());
     }
     let [one, other] = [oid(clauses[0])?, oid(clauses[1])?].map(|oid| name_of(catalog, oid).name);
-    Err(SqlError::new(SqlState("42P21"), format!("{what} has a collation conflict"))
+    Err(SqlError::new(SqlState("42P21"), format!("{description} has a collation conflict"))
         .with_detail(format!("\"{one}\" versus \"{other}\"")))
 }
 
 /// Returns the qualified name of the collation with this oid.
 pub fn name_of(catalog: &CatalogSnapshot, oid: u32) -> RelationName {
-    let known = predefined().iter().find(|own| own.oid == oid).map_or("default", |own| &own.name);
+    let collation_name =
+        predefined().iter().find(|builtin| builtin.oid == oid).map_or("default", |builtin| &builtin.name);
     match object_of(oid).and_then(|id| catalog.object(id)) {
         Some(object) => RelationName::qualified(&object.schema, &object.name),
-        None => RelationName::qualified(PG_CATALOG, known),
+        None => RelationName::qualified(PG_CATALOG, collation_name),
     }
 }
 
@@ -95,7 +105,8 @@ pub fn of_result(
     (query, types): (&str, &[PgType]),
     session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<Option<RelationName>>> {
-    let declared = Vec::from_iter(types.iter().map(|own| if *own == PgType::Unknown { 0 } else { own.oid() }));
+    let declared =
+        Vec::from_iter(types.iter().map(|pg_type| if *pg_type == PgType::Unknown { 0 } else { pg_type.oid() }));
     let (parsed, names) = (crate::object::parsed(query)?, analyzer_catalog::of(query, catalog)?);
     // Statements such as SHOW have a result, but are not queries.
     let Ok(statement) = pg::Statement::new(&parsed, Arc::clone(&names), &declared, true, session_snapshot) else {
@@ -110,8 +121,9 @@ pub fn of_result(
                 .with_hint("Use the COLLATE clause to set the collation explicitly."));
         }
         let of_type = names.type_collation(column.oid);
-        let own = statement.collation(at).filter(|own| of_type.is_some_and(|of_type| of_type != *own));
-        clauses.push(own.map(|own| name_of(catalog, own.oid)));
+        let collation =
+            statement.collation(at).filter(|collation| of_type.is_some_and(|of_type| of_type != *collation));
+        clauses.push(collation.map(|collation| name_of(catalog, collation.oid)));
     }
     Ok(clauses)
 }
@@ -152,9 +164,9 @@ fn check_class(class: Option<&str>) -> SqlResult<()> {
 }
 
 /// Fails with 0A000 if a unique key of this type cannot be stored under a nondeterministic collation.
-fn check_unique(of: ColumnType) -> SqlResult<()> {
-    let what = || format!("a unique index on type {} with a nondeterministic collation", of.sql_name());
-    if of.has_collated_keys() { Ok(()) } else { Err(SqlError::unsupported(what())) }
+fn check_unique(column_type: ColumnType) -> SqlResult<()> {
+    let what = || format!("a unique index on type {} with a nondeterministic collation", column_type.sql_name());
+    if column_type.has_collated_keys() { Ok(()) } else { Err(SqlError::unsupported(what())) }
 }
 
 impl ColumnCollations {
@@ -162,10 +174,10 @@ impl ColumnCollations {
     fn merges_texts(&self, table: &TableDescriptor, at: usize) -> bool {
         let column = &table.columns[at];
         let collator = match table.declared_collation(column) {
-            Some(oid) => self.names.collation(oid).and_then(|own| own.collator),
+            Some(oid) => self.names.collation(oid).and_then(|collation| collation.collator),
             None => self.names.type_collator(column.column_type.pg_type.oid()),
         };
-        collator.is_some_and(|own| !own.is_deterministic())
+        collator.is_some_and(|collator| !collator.is_deterministic())
     }
 
     fn check_indexes(&self, table: &TableDescriptor) -> SqlResult<()> {
@@ -181,7 +193,7 @@ impl ColumnCollations {
         for index in &table.expression_indexes {
             for (key, clauses) in index.keys.iter().zip(index.clauses().keys) {
                 let key = Expression::computed(&key.expr, table)?;
-                if key.collator().is_none_or(|own| own.is_deterministic()) {
+                if key.collator().is_none_or(|collator| collator.is_deterministic()) {
                     continue;
                 }
                 check_class(clauses.class.as_ref().map(|class| class.name.as_str()))?;

@@ -183,19 +183,20 @@ pub(crate) fn owned_sequence(
     at: usize,
     options: &SequenceOptions,
     id: u32,
-    taken: &[String],
+    taken_names: &[String],
 ) -> SqlResult<SequenceDescriptor> {
     let column = &table.columns[at];
     let mut sequence = crate::object::sequence::described(options, column.column_type.pg_type, catalog)?;
     sequence.schema.clone_from(&table.schema);
     sequence.name = match options.name.clone() {
-        None => catalog.free_name(&table.schema, [&table.name, &column.name], "seq", taken),
+        None => catalog.free_name(&table.schema, [&table.name, &column.name], "seq", taken_names),
         Some(explicit_name) if explicit_name.schema.as_ref().is_some_and(|schema| *schema != table.schema) => {
             let message = "sequence must be in same schema as table it is linked to";
             return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
         Some(explicit_name)
-            if taken.contains(&explicit_name.name) || catalog.has_relation(&table.schema, &explicit_name.name) =>
+            if taken_names.contains(&explicit_name.name)
+                || catalog.has_relation(&table.schema, &explicit_name.name) =>
         {
             return Err(store::duplicate_relation(&explicit_name.name));
         }
@@ -253,7 +254,7 @@ fn describe(
     for definition in &create.columns {
         let at = columns.len();
         let (column, drawn) = column::read(definition, at as u32 + 1, catalog)?;
-        if columns.iter().any(|known| known.name == column.name) {
+        if columns.iter().any(|candidate| candidate.name == column.name) {
             return Err(SqlError::new(
                 SqlState::DUPLICATE_COLUMN,
                 format!("column \"{}\" specified more than once", column.name),
@@ -286,22 +287,25 @@ fn describe(
 /// Removes each UNIQUE constraint that duplicates the primary key or an earlier UNIQUE. If the remaining constraint has
 /// no name, it takes the name of the removed one.
 fn without_repeats(key: &mut Option<Key>, clauses: Vec<UniqueClause>) -> Vec<UniqueClause> {
-    let mut kept: Vec<UniqueClause> = Vec::new();
+    let mut distinct_clauses: Vec<UniqueClause> = Vec::new();
     for unique in clauses {
         if !unique.included.is_empty() {
-            kept.push(unique);
+            distinct_clauses.push(unique);
             continue;
         }
-        let own = (&unique.columns, unique.deferral, unique.nulls_distinct);
-        let of_key = key.as_mut().filter(|key| key.included.is_empty() && (&key.columns, key.deferral, true) == own);
+        let signature = (&unique.columns, unique.deferral, unique.nulls_distinct);
+        let of_key =
+            key.as_mut().filter(|key| key.included.is_empty() && (&key.columns, key.deferral, true) == signature);
         let of_key = of_key.map(|key| &mut key.name);
-        let earlier = kept.iter_mut().find(|known| (&known.columns, known.deferral, known.nulls_distinct) == own);
-        match of_key.or(earlier.map(|known| &mut known.name)) {
+        let earlier = distinct_clauses
+            .iter_mut()
+            .find(|candidate| (&candidate.columns, candidate.deferral, candidate.nulls_distinct) == signature);
+        match of_key.or(earlier.map(|earlier| &mut earlier.name)) {
             Some(name) => *name = name.take().or(unique.name),
-            None => kept.push(unique),
+            None => distinct_clauses.push(unique),
         }
     }
-    kept
+    distinct_clauses
 }
 
 /// Compiles the expression of a generated column. Fails with 42P17 if it is volatile.

@@ -12,7 +12,8 @@ use crate::PendingDdl;
 /// Resolves the names in a column's new DEFAULT or GENERATED expression, and rejects what PostgreSQL rejects there.
 pub fn bind(pending: &PendingDdl, table: &mut TableDescriptor, at: usize) -> SqlResult<()> {
     let mut column = table.columns[at].clone();
-    let refuse = |what: &str| Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("cannot use {what}")));
+    let refuse =
+        |description: &str| Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("cannot use {description}")));
     let kind = column.assignment();
     let text = match (&mut column.default, &mut column.generated) {
         (_, Some(text)) if has_subquery(text) => return refuse("subquery in column generation expression"),

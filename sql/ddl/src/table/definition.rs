@@ -60,7 +60,7 @@ pub fn of_like(catalog: &Arc<CatalogSnapshot>, like: &LikeClause, new: &Relation
     let Some(view) = catalog.view(schema, name) else {
         return of_table(catalog, catalog.resolve(schema, name)?, like, new);
     };
-    let Some(view) = user_objects::views(catalog)?.into_iter().find(|known| known.object.id == view.id) else {
+    let Some(view) = user_objects::views(catalog)?.into_iter().find(|candidate| candidate.object.id == view.id) else {
         return Ok(Definitions::default());
     };
     let column = |(at, column): (usize, &ColumnDescriptor)| ColumnDefinition {
@@ -100,7 +100,10 @@ pub fn of_table(
     like: &LikeClause,
     new: &RelationName,
 ) -> SqlResult<Definitions> {
-    let columns = table.visible().map(|(_, own)| column(catalog, table, own, like)).collect::<SqlResult<_>>()?;
+    let columns = table
+        .visible()
+        .map(|(_, source_column)| column(catalog, table, source_column, like))
+        .collect::<SqlResult<_>>()?;
     let mut all = Definitions { columns, ..Definitions::default() };
     for check in table.checks.iter().filter(|_| like.constraints) {
         let (name, expr) = (Some(check.name.clone()), copied(&check.expr));
@@ -148,7 +151,7 @@ fn name_by_original_columns(
         taken.push(name.clone());
         Some(name)
     };
-    let keys = copies.constraints.iter_mut().filter_map(|own| match own {
+    let keys = copies.constraints.iter_mut().filter_map(|constraint| match constraint {
         Constraint::Key(key) if !key.primary => Some(key),
         _ => None,
     });
@@ -156,7 +159,8 @@ fn name_by_original_columns(
         copy.name = name(index.id, "key");
     }
     let plain = table.indexes.iter().filter(|index| !index.constraint).map(|index| index.id);
-    for (copy, id) in copies.indexes.iter_mut().zip(plain.chain(table.expression_indexes.iter().map(|own| own.id))) {
+    for (copy, id) in copies.indexes.iter_mut().zip(plain.chain(table.expression_indexes.iter().map(|index| index.id)))
+    {
         copy.name = name(id, if copy.exclusion.is_some() { "excl" } else { "idx" });
     }
 }
@@ -169,16 +173,20 @@ pub fn part_comments(catalog: &CatalogSnapshot, like: &LikeClause, new: &Relatio
     };
     let index = |name: &str| format!("INDEX {}", RelationName::qualified(&copy.schema, name));
     let checks = source.checks.iter().filter(|_| like.constraints);
-    let mut subjects =
-        Vec::from_iter(checks.map(|own| (oids::of(own.id), format!("CONSTRAINT {} ON {new}", quoted(&own.name)))));
+    let mut subjects = Vec::from_iter(
+        checks.map(|check| (oids::of(check.id), format!("CONSTRAINT {} ON {new}", quoted(&check.name)))),
+    );
     if like.indexes {
         subjects.extend(copy.primary_key.iter().map(|name| (oids::primary_index(source), index(name))));
         subjects.extend(source.indexes.iter().filter_map(|old| {
-            let own = copy.indexes.iter().find(|own| own.is_like((copy, source), old))?;
-            Some((oids::of(old.id), index(&own.name)))
+            let copied_index = copy.indexes.iter().find(|candidate| candidate.is_like((copy, source), old))?;
+            Some((oids::of(old.id), index(&copied_index.name)))
         }));
         subjects.extend(source.expression_indexes.iter().filter_map(|old| {
-            Some((oids::of(old.id), index(&copy.expression_indexes.iter().find(|own| own.is_like(old))?.name)))
+            Some((
+                oids::of(old.id),
+                index(&copy.expression_indexes.iter().find(|candidate| candidate.is_like(old))?.name),
+            ))
         }));
     }
     let comments = user_objects::descriptions(catalog, Some(oids::of(source.id)))?;
@@ -198,19 +206,20 @@ fn statistics(
     has_comments: bool,
 ) -> SqlResult<Vec<String>> {
     let all = || catalog.of_kind(pg::ObjectKind::Statistics);
-    let neighbours = all().filter(|known| Some(&known.schema) == new.schema.as_ref());
-    let mut taken = Vec::from_iter(neighbours.map(|known| known.name.clone()));
+    let neighbours = all().filter(|object| Some(&object.schema) == new.schema.as_ref());
+    let mut taken = Vec::from_iter(neighbours.map(|neighbour| neighbour.name.clone()));
     let mut statements = Vec::new();
-    for object in all().filter(|own| own.goes_with(table.id)) {
+    for object in all().filter(|object| object.goes_with(table.id)) {
         let names = catalog::analyzer_catalog::about(object.id, catalog)?;
         let (name, definition) = names.copy_of_statistics(object.id, &new.name, &taken)?;
-        let own = RelationName { name: name.clone(), ..new.clone() };
-        statements.push(format!("CREATE STATISTICS {own} {definition} FROM {new}"));
+        let relation_name = RelationName { name: name.clone(), ..new.clone() };
+        statements.push(format!("CREATE STATISTICS {relation_name} {definition} FROM {new}"));
         let comments = user_objects::descriptions(catalog, Some(oids::view(object.id)))?;
-        for comment in
-            comments.iter().filter(|own| has_comments && pg::oids::object_of(own.subject.oid) == Some(object.id))
+        for comment in comments
+            .iter()
+            .filter(|candidate| has_comments && pg::oids::object_of(candidate.subject.oid) == Some(object.id))
         {
-            statements.push(format!("COMMENT ON STATISTICS {own} IS '{}'", comment.text.replace('\'', "''")));
+            statements.push(format!("COMMENT ON STATISTICS {relation_name} IS '{}'", comment.text.replace('\'', "''")));
         }
         taken.push(name);
     }
@@ -264,14 +273,14 @@ fn value(catalog: &CatalogSnapshot, column: &ColumnDescriptor, like: &LikeClause
     }
     let default = match (column.identity, column.sequence.and_then(|id| catalog.sequence(id))) {
         (Some(identity), Some(sequence)) => {
-            let own = sequence.options;
+            let own_options = sequence.options;
             let options = SequenceOptions {
-                start: Some(own.start),
-                increment: Some(own.increment),
-                min: Some(Some(own.min)),
-                max: Some(Some(own.max)),
-                cache: Some(own.cache),
-                cycle: Some(own.cycle),
+                start: Some(own_options.start),
+                increment: Some(own_options.increment),
+                min: Some(Some(own_options.min)),
+                max: Some(Some(own_options.max)),
+                cache: Some(own_options.cache),
+                cycle: Some(own_options.cycle),
                 ..SequenceOptions::default()
             };
             let clause = IdentityClause { always: identity == Identity::Always, options };

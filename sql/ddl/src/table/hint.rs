@@ -36,8 +36,9 @@ pub fn set_parameters(table: &mut TableDescriptor, part: u32, parameters: &[Para
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "tables declared WITH OIDS are not supported"));
     }
     hints.retain(|(name, _)| name != "oids");
-    let known = Vec::from_iter(TABLE.iter().copied().filter(|(name, _)| storage_parameters::is_of_toast(name)));
-    storage_parameters::check(&of_toast, &known)?;
+    let toast_parameters =
+        Vec::from_iter(TABLE.iter().copied().filter(|(name, _)| storage_parameters::is_of_toast(name)));
+    storage_parameters::check(&of_toast, &toast_parameters)?;
     // As in PostgreSQL, a table without a TOAST table forgets these parameters.
     if !of_toast.is_empty() && catalog::toast::ToastTable::of(table).is_some() {
         update_list(table, (AnnotationKind::ToastParameters, WHOLE), &of_toast, TABLE)?;
@@ -50,9 +51,9 @@ fn update_list(
     table: &mut TableDescriptor,
     (topic, part): (AnnotationKind, u32),
     parameters: &[Parameter],
-    known: Definitions,
+    definitions: Definitions,
 ) -> SqlResult<()> {
-    let all = with_parameters(table.annotations(topic, part).map(str::to_owned).collect(), parameters, known)?;
+    let all = with_parameters(table.annotations(topic, part).map(str::to_owned).collect(), parameters, definitions)?;
     table.annotate_list(topic, part, &all);
     Ok(())
 }
@@ -60,9 +61,9 @@ fn update_list(
 /// Sets the `attcompression` of the column at position `at`. Fails with 0A000 for a type whose values PostgreSQL does
 /// not compress.
 pub fn set_compression(table: &mut TableDescriptor, at: usize, method: Option<String>) -> SqlResult<()> {
-    let of = table.columns[at].column_type.pg_type;
-    if method.is_some() && pg::types::row(of.below_domains().oid()).is_some_and(|row| row.storage == b'p') {
-        let message = format!("column data type {} does not support compression", of.sql_name());
+    let pg_type = table.columns[at].column_type.pg_type;
+    if method.is_some() && pg::types::row(pg_type.below_domains().oid()).is_some_and(|row| row.storage == b'p') {
+        let message = format!("column data type {} does not support compression", pg_type.sql_name());
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
     table.annotate(AnnotationKind::Compression, table.columns[at].id, method);
@@ -100,10 +101,10 @@ pub fn of_constraint(parameters: &[Parameter]) -> SqlResult<(u8, Vec<String>)> {
 }
 
 /// Applies SET and RESET of storage parameters to a list of `name=value` strings.
-fn with_parameters(mut all: Vec<String>, parameters: &[Parameter], known: Definitions) -> SqlResult<Vec<String>> {
-    storage_parameters::check(parameters, known)?;
+fn with_parameters(mut all: Vec<String>, parameters: &[Parameter], definitions: Definitions) -> SqlResult<Vec<String>> {
+    storage_parameters::check(parameters, definitions)?;
     for (name, value) in parameters {
-        all.retain(|own| own.split('=').next() != Some(name));
+        all.retain(|stored| stored.split('=').next() != Some(name));
         all.extend(value.as_ref().map(|value| format!("{name}={}", value.trim())));
     }
     Ok(all)
@@ -112,7 +113,7 @@ fn with_parameters(mut all: Vec<String>, parameters: &[Parameter], known: Defini
 /// Fails with 0A000 for a clause that the index method lacks, and with 22023 for an invalid parameter.
 pub fn check_method(create: &CreateIndex) -> SqlResult<()> {
     let method = create.method.as_str();
-    let Some(known) = storage_parameters::of_method(method) else { return Ok(()) };
+    let Some(known_parameters) = storage_parameters::of_method(method) else { return Ok(()) };
     let missing = [
         ("included columns", !create.included.is_empty() && matches!(method, "hash" | "gin" | "brin")),
         ("multicolumn indexes", create.keys.len() > 1 && matches!(method, "hash" | "spgist")),
@@ -121,7 +122,7 @@ pub fn check_method(create: &CreateIndex) -> SqlResult<()> {
         let message = format!("access method \"{method}\" does not support {clause}");
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
-    storage_parameters::check(&create.parameters, known)
+    storage_parameters::check(&create.parameters, known_parameters)
 }
 
 /// Fails with 42809 or 0A000 unless the index `name` identifies every row of the table.
@@ -131,7 +132,11 @@ fn check_replica_identity(table: &TableDescriptor, name: &str) -> SqlResult<()> 
         (!index.unique, SqlState::WRONG_OBJECT_TYPE, "non-unique"),
         (!index.immediate, SqlState::FEATURE_NOT_SUPPORTED, "non-immediate"),
         (index.columns.iter().any(|key| key.number == 0), SqlState::FEATURE_NOT_SUPPORTED, "expression"),
-        (index.on_expressions.is_some_and(|own| own.predicate.is_some()), SqlState::FEATURE_NOT_SUPPORTED, "partial"),
+        (
+            index.on_expressions.is_some_and(|expression_index| expression_index.predicate.is_some()),
+            SqlState::FEATURE_NOT_SUPPORTED,
+            "partial",
+        ),
     ];
     if let Some((_, state, kind)) = flaws.into_iter().find(|(applies, ..)| *applies) {
         return Err(SqlError::new(state, format!("cannot use {kind} index \"{name}\" as replica identity")));
@@ -239,11 +244,12 @@ pub fn of_new_index(table: &mut TableDescriptor, create: &CreateIndex) -> SqlRes
 /// Sets and resets storage parameters of an index that keeps them in its definition. Fails with 0A000 for a vector
 /// index, whose parameters shape its graphs.
 fn set_in_definition(index: &mut ExpressionIndex, parameters: &[Parameter]) -> SqlResult<()> {
-    let Some(known) = storage_parameters::of_method(index.method()) else {
+    let Some(known_parameters) = storage_parameters::of_method(index.method()) else {
         let hint = "Drop the index, and create it again.";
         return Err(SqlError::unsupported("changing the options of a vector index").with_hint(hint));
     };
-    let clause = catalog::indexes::with_clause(&with_parameters(index.clauses().parameters, parameters, known)?);
+    let clause =
+        catalog::indexes::with_clause(&with_parameters(index.clauses().parameters, parameters, known_parameters)?);
     index.definition = pg::ddl::with_index_parameters(&index.definition, &clause)?;
     Ok(())
 }
@@ -252,7 +258,7 @@ fn set_in_definition(index: &mut ExpressionIndex, parameters: &[Parameter]) -> S
 /// `relation` is the name of the table or index that the ALTER statement names.
 pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlResult<()> {
     let column = |name: &str| Ok::<_, SqlError>(table.columns[table.place_of(name)?].id);
-    let index = |name: &String| match oids::indexes(table).find(|(_, known)| *known == name) {
+    let index = |name: &String| match oids::indexes(table).find(|(_, candidate)| *candidate == name) {
         Some((oid, _)) => Ok(oid.to_string()),
         None => Err(SqlError::new(
             SqlState::UNDEFINED_OBJECT,
@@ -272,7 +278,7 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
             return update_list(table, (AnnotationKind::KeyParameters, WHOLE), requested, BTREE);
         }
         Hint::Parameters(requested)
-            if let Some(at) = table.expression_indexes.iter().position(|own| own.name == relation) =>
+            if let Some(at) = table.expression_indexes.iter().position(|candidate| candidate.name == relation) =>
         {
             return set_in_definition(&mut table.expression_indexes[at], requested);
         }
@@ -286,8 +292,8 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
         }
         Hint::Storage(name, storage) => {
             let letters = [("plain", "p"), ("main", "m"), ("external", "e"), ("extended", "x")];
-            let known = letters.into_iter().find(|(known, _)| known == storage);
-            let (_, letter) = known.ok_or_else(|| invalid(format!("invalid storage type \"{storage}\"")))?;
+            let storage_mode = letters.into_iter().find(|(candidate, _)| candidate == storage);
+            let (_, letter) = storage_mode.ok_or_else(|| invalid(format!("invalid storage type \"{storage}\"")))?;
             (AnnotationKind::Storage, column(name)?, Some(letter.to_owned()))
         }
         Hint::Cluster(name) => {

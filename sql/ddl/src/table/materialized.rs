@@ -100,14 +100,14 @@ async fn keep(
     let (schema, name) = (INFORMATION_SCHEMA, format!("{QUERY}{}", table.id));
     let text = format!("CREATE VIEW {}.{name} {query}", quoted(schema));
     let notices = object::define(gateway, pending, &text, session_snapshot).await?;
-    let made = pending.catalog.named(ObjectKind::View, schema, &name).cloned();
-    let made = made.ok_or_else(|| SqlError::internal("the query of a materialized view was not kept"))?;
-    if made.tables.iter().filter_map(|id| pending.catalog.by_id(*id)).any(|read| read.is_temporary()) {
+    let view = pending.catalog.named(ObjectKind::View, schema, &name).cloned();
+    let view = view.ok_or_else(|| SqlError::internal("the query of a materialized view was not kept"))?;
+    if view.tables.iter().filter_map(|id| pending.catalog.by_id(*id)).any(|read| read.is_temporary()) {
         let message = "materialized views must not use temporary tables or views";
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
-    let kept = ObjectDescriptor { kind: ObjectKind::Query, rule_of: Some(table.id), ..(*made).clone() };
-    pending.put_object(Arc::new(kept));
+    let query_object = ObjectDescriptor { kind: ObjectKind::Query, rule_of: Some(table.id), ..(*view).clone() };
+    pending.put_object(Arc::new(query_object));
     Ok(notices)
 }
 

@@ -86,7 +86,7 @@ fn new_obstacle(old: &PlacementPolicy, new: &PlacementPolicy, stores: &[Store]) 
 /// Returns why the stores cannot satisfy a policy, or `None` if they can.
 fn obstacle(policy: &PlacementPolicy, stores: &[Store]) -> Option<String> {
     let PlacementPolicy { replicas, constraints, leader_preference } = policy;
-    let has = |store: &Store, (key, value): (&str, &str)| store.labels.get(key).is_some_and(|own| own == value);
+    let has = |store: &Store, (key, value): (&str, &str)| store.labels.get(key).is_some_and(|label| label == value);
     let mut labels = constraints.labels().chain(leader_preference.labels());
     if let Some((key, value)) = labels.find(|label| !stores.iter().any(|store| has(store, *label))) {
         return Some(format!("no store has the label {key}={value}"));

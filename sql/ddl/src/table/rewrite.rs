@@ -122,9 +122,9 @@ pub struct LateLock {
 
 impl LateLock {
     async fn take(&self, gateway: &Gateway, table: u32) -> SqlResult<()> {
-        let wanted = (table, Mode::AccessExclusive);
-        self.fence.wants(Some(wanted));
-        self.tables.take((&self.txn, gateway.client().begin().await?), &self.fence, wanted, &self.ask).await?;
+        let lock_target = (table, Mode::AccessExclusive);
+        self.fence.wants(Some(lock_target));
+        self.tables.take((&self.txn, gateway.client().begin().await?), &self.fence, lock_target, &self.ask).await?;
         Ok(())
     }
 }
@@ -257,11 +257,11 @@ impl<'a> Copier<'a> {
             self.note().await?;
         }
         for (key, value) in rows {
-            let made = self.converted(key, value).await?;
+            let new_row = self.converted(key, value).await?;
             if self.keeps_xmin {
                 writer.set_xmin(Xmin::of_row(value)?);
             }
-            writer.push(&made, &self.evaluator).await.map_err(not_created)?;
+            writer.push(&new_row, &self.evaluator).await.map_err(not_created)?;
         }
         self.backend.progresses(rows.len(), 0);
         Ok(())
@@ -277,8 +277,8 @@ impl<'a> Copier<'a> {
     ) -> SqlResult<usize> {
         let mut within = Vec::new();
         for (key, value) in rows {
-            let made = self.converted(key, value).await?;
-            if partition.is_within_bound(&made, &self.evaluator)? {
+            let new_row = self.converted(key, value).await?;
+            if partition.is_within_bound(&new_row, &self.evaluator)? {
                 within.push((key.clone(), value.clone()));
             }
         }
@@ -377,15 +377,15 @@ impl<'a> Copier<'a> {
 
     /// Decodes a stored row and converts it to the new form.
     async fn converted(&mut self, key: &[u8], value: &Bytes) -> SqlResult<Vec<Datum>> {
-        let (row, mut made) = (self.from.decode(key, value)?, Vec::with_capacity(self.sources.len()));
+        let (row, mut new_row) = (self.from.decode(key, value)?, Vec::with_capacity(self.sources.len()));
         for (at, source) in self.sources.iter().enumerate() {
-            made.push(match source {
+            new_row.push(match source {
                 Source::Drawn(sequence) => next_of(self.gateway.client(), sequence, &mut self.drawn[at]).await?,
                 Source::RowId => Datum::Int8(self.gateway.row_ids().next().await?),
                 source => self.computed(source, &row)?,
             });
         }
-        Ok(made)
+        Ok(new_row)
     }
 }
 

@@ -41,9 +41,9 @@ pub fn of(
     let reasons = actions.iter().fold(0, |all, action| all | reason(action));
     let members = if only { vec![table] } else { catalog.descendants(table.id) };
     let stored = members.into_iter().filter(|member| member.family.partitioned_by.is_none());
-    let own = stored
+    let rewritten = stored
         .map(|member| (member.address().oid, if member.id == table.id { reasons } else { reasons & !PERSISTENCE }));
-    own.filter(|(_, reasons)| *reasons != 0).collect()
+    rewritten.filter(|(_, reasons)| *reasons != 0).collect()
 }
 
 /// Returns true if the value of a new column must be computed or checked for each row.
@@ -70,7 +70,8 @@ fn has_volatile_default(column_type: ColumnType, catalog: &CatalogSnapshot) -> b
     let (column, callable) =
         (catalog::ColumnDescriptor::new(1, "value", column_type), catalog.callable(["DEFAULT"].into_iter()));
     pg::types::is_domain(column_type.pg_type.oid())
-        && table::expression::Expression::default("DEFAULT", &column, &callable).is_ok_and(|own| own.is_volatile())
+        && table::expression::Expression::default("DEFAULT", &column, &callable)
+            .is_ok_and(|default| default.is_volatile())
 }
 
 fn converts_values(
@@ -82,7 +83,7 @@ fn converts_values(
     let ColumnAction::SetType { type_name: written, using, .. } = change else { return false };
     let (Some(at), Ok(to)) = (table.position(name), type_name::resolve(written, catalog)) else { return false };
     let is_plain = using.as_ref().is_none_or(
-        |using| matches!(&using.form, ExpressionForm::Column(own) | ExpressionForm::ColumnCast(own) if own == name),
+        |using| matches!(&using.form, ExpressionForm::Column(column_name) | ExpressionForm::ColumnCast(column_name) if column_name == name),
     );
     !is_plain || !keeps_bytes(table.columns[at].column_type, to, is_utc)
 }

@@ -29,8 +29,8 @@ pub(crate) fn load(oid: u32, catalog: &CatalogSnapshot) -> SqlResult<Option<PgTy
 }
 
 /// Fails with 42P16 if a column of this type would make the table's row type contain itself.
-pub(crate) fn check_not_recursive(table: &Table, of: ColumnType, catalog: &CatalogSnapshot) -> SqlResult<()> {
-    if !catalog.parts_of_type(of.pg_type.oid()).contains(&table.id) {
+pub(crate) fn check_not_recursive(table: &Table, column_type: ColumnType, catalog: &CatalogSnapshot) -> SqlResult<()> {
+    if !catalog.parts_of_type(column_type.pg_type.oid()).contains(&table.id) {
         return Ok(());
     }
     let message = format!("composite type {} cannot be made a member of itself", pg::quoted(&table.name));

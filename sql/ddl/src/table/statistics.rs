@@ -26,7 +26,8 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
         for object in objects_of(&pending.catalog, table.id).filter(|_| (0..table.columns.len()).any(is_retyped)) {
             let definition =
                 analyzer_catalog::about(object.id, &pending.catalog)?.statistics_definition(object.id, &[])?;
-            let reads_retyped = |own: Definition| own.keys.iter().any(|key| key.columns().any(is_retyped));
+            let reads_retyped =
+                |definition: Definition| definition.keys.iter().any(|key| key.columns().any(is_retyped));
             if definition.target.is_some()
                 && Definition::compile(object, table, &pending.catalog).is_ok_and(reads_retyped)
             {

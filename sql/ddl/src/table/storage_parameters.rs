@@ -79,13 +79,13 @@ fn invalid(message: String) -> SqlError {
 }
 
 /// Fails with 22023 for a parameter that is unknown, is set twice, or gets an invalid value. RESET accepts any name.
-pub fn check(parameters: &[Parameter], known: &[(&str, Values)]) -> SqlResult<()> {
+pub fn check(parameters: &[Parameter], accepted: &[(&str, Values)]) -> SqlResult<()> {
     for (at, (name, value)) in parameters.iter().enumerate() {
         let Some(value) = value else { continue };
         if let Some((prefix, _)) = name.split_once('.') {
             return Err(invalid(format!("unrecognized parameter namespace \"{prefix}\"")));
         }
-        let found = known.iter().find(|(own, _)| *own == name.as_str());
+        let found = accepted.iter().find(|(candidate, _)| *candidate == name.as_str());
         let (_, values) = found.ok_or_else(|| invalid(format!("unrecognized parameter \"{name}\"")))?;
         if parameters[..at].iter().any(|(earlier, _)| earlier == name) {
             return Err(invalid(format!("parameter \"{name}\" specified more than once")));

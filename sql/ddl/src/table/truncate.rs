@@ -26,7 +26,7 @@ pub fn tables(catalog: &CatalogSnapshot, truncate: &Truncate) -> SqlResult<(Vec<
         }
         let members = if target.only { vec![table] } else { catalog.visible_descendants(table.id) };
         for member in members {
-            if !tables.iter().any(|known| known.id == member.id) {
+            if !tables.iter().any(|candidate| candidate.id == member.id) {
                 tables.push(Arc::clone(member));
             }
         }
@@ -63,14 +63,14 @@ pub async fn truncate(
 /// Adds the tables that reference the truncated ones, and returns a notice for each. Fails with 0A000 without CASCADE.
 fn followers(catalog: &CatalogSnapshot, tables: &mut Vec<Table>, cascade: bool) -> SqlResult<Vec<SqlError>> {
     let mut notices = Vec::new();
-    let mut known: BTreeSet<u32> = tables.iter().map(|table| table.id).collect();
+    let mut listed_ids: BTreeSet<u32> = tables.iter().map(|table| table.id).collect();
     let mut at = 0;
     while let Some(table) = tables.get(at).cloned() {
         at += 1;
         let mut children = foreign_key::on_table(catalog, &table, None);
         children.sort_by_key(|(child, ..)| child.id);
         for (child, _, _) in children {
-            if !known.insert(child.id) {
+            if !listed_ids.insert(child.id) {
                 continue;
             }
             if !cascade {

@@ -50,7 +50,7 @@ pub(crate) fn with_columns<'a>(create: &'a CreateTable, catalog: &CatalogSnapsho
     let Some(of) = &create.of_type else { return Ok(Cow::Borrowed(create)) };
     let attributes = attributes(resolve(of, catalog)?, catalog)?;
     for (at, ColumnDefinition { name, .. }) in create.columns.iter().enumerate() {
-        if attributes.iter().all(|(known, ..)| known != name) {
+        if attributes.iter().all(|(candidate, ..)| candidate != name) {
             return Err(SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")));
         }
         if create.columns[..at].iter().any(|earlier| earlier.name == *name) {
@@ -133,9 +133,12 @@ pub(crate) fn tables_of(catalog: &CatalogSnapshot, type_id: u32) -> Vec<Table> {
 
 /// Returns the locks that a change of the attributes of a type needs on its tables and their descendants.
 pub(crate) fn locks(catalog: &CatalogSnapshot, type_id: u32) -> Vec<(u32, Mode)> {
-    let own =
+    let typed_tables =
         tables_of(catalog, type_id).into_iter().filter(|table| catalog.check_owner(&Securable::table(table)).is_ok());
-    own.flat_map(|table| catalog.descendants(table.id)).map(|table| (table.id, Mode::AccessExclusive)).collect()
+    typed_tables
+        .flat_map(|table| catalog.descendants(table.id))
+        .map(|table| (table.id, Mode::AccessExclusive))
+        .collect()
 }
 
 /// After ALTER TYPE has changed the attributes of `old`, changes the columns of its tables alike. Fails with 2BP01 if

@@ -71,7 +71,7 @@ impl LockRowsState {
     fn lock_batch(&mut self, node: &LockRows, session: &WriteSession, execution: &mut Execution) -> SqlResult<()> {
         let count = self.wanted.min(self.window as u64) as usize;
         self.rows.fill(&node.input, execution, count);
-        let (txn, mut wanted, mut places) = (session.reader.main(), Vec::new(), Vec::new());
+        let (txn, mut requests, mut places) = (session.reader.main(), Vec::new(), Vec::new());
         let parts = self.rows.len().min(count) * node.tables.len();
         for (place, table) in (0..parts).zip(node.tables.iter().cycle()) {
             let value = |column| self.rows.value(&node.input, place / node.tables.len(), column);
@@ -82,20 +82,20 @@ impl LockRowsState {
                     .get(&oid)
                     .is_some_and(|member| std::ptr::eq(session.reader.txn(member.storage_id), txn))
             {
-                wanted.push((key, mode(table)));
+                requests.push((key, mode(table)));
                 places.push(place);
             }
         }
         self.locked.resize(parts, None);
-        if wanted.len() < 2 {
+        if requests.len() < 2 {
             return Ok(());
         }
         let rows = match &node.tables[..] {
             [only] if only.wait == WaitPolicy::Skip => {
-                let keys: Vec<Bytes> = wanted.into_iter().map(|(key, _)| key).collect();
+                let keys: Vec<Bytes> = requests.into_iter().map(|(key, _)| key).collect();
                 execution.wait(txn.lock_rows(&keys, &request(only, session)))?
             }
-            _ => execution.wait(session.constraints.locking.lock_free_prefix(txn, &wanted, false))?,
+            _ => execution.wait(session.constraints.locking.lock_free_prefix(txn, &requests, false))?,
         };
         // The batch ends with the first row that could not be locked.
         let row_count = places.get(rows.len()).map_or(count, |blocked| blocked / node.tables.len() + 1);

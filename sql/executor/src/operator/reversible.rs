@@ -188,8 +188,8 @@ fn split_scan(mut node: Node) -> (Node, Vec<Scalar>) {
                 .is_some()
     };
     let (filter, columns) = match &mut *node.kind {
-        NodeKind::Scan(scan) => (&mut scan.filter, Vec::from_iter(scan.columns.iter().map(|own| own.0))),
-        NodeKind::SystemScan(scan) => (&mut scan.filter, Vec::from_iter(scan.columns.iter().map(|own| own.0))),
+        NodeKind::Scan(scan) => (&mut scan.filter, Vec::from_iter(scan.columns.iter().map(|column| column.0))),
+        NodeKind::SystemScan(scan) => (&mut scan.filter, Vec::from_iter(scan.columns.iter().map(|column| column.0))),
         _ => return (node, Vec::new()),
     };
     let first = filter.iter().position(may_be_volatile).unwrap_or(filter.len());

@@ -65,7 +65,7 @@ impl RowBuffer {
 
     /// Returns the value of `column` in the buffered row at index `row`.
     pub fn value(&self, input: &Node, row: usize, column: ColumnId) -> &Value {
-        input.output.iter().position(|known| *known == column).map_or(&Value::Null, |at| &self.rows[row][at])
+        input.output.iter().position(|candidate| *candidate == column).map_or(&Value::Null, |at| &self.rows[row][at])
     }
 
     /// Loads a buffered row into the registers (value slots) without removing it from the buffer.

@@ -72,7 +72,7 @@ fn tuple_id(at: usize) -> Value {
 fn oid_of(relation: &SystemRelation) -> u32 {
     match relation {
         SystemRelation::Table { oid, schema, name } => {
-            pg::relations::named(schema, name).map_or(*oid, |known| known.oid)
+            pg::relations::named(schema, name).map_or(*oid, |relation| relation.oid)
         }
         SystemRelation::Sequence(sequence) => oids::of(sequence.id),
     }

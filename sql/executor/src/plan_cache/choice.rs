@@ -87,8 +87,9 @@ impl CachedPlan {
                 reads_by_unique_keys &= scan.is_unique_lookup();
             }
         }
-        let mode =
-            |id: u32| query.tables.binary_search_by_key(&id, |(known, _)| *known).ok().map(|at| query.tables[at].1);
+        let mode = |id: u32| {
+            query.tables.binary_search_by_key(&id, |(candidate, _)| *candidate).ok().map(|at| query.tables[at].1)
+        };
         let mut locks = BTreeMap::new();
         for id in scanned.keys() {
             locks.insert(*id, Mode::AccessShare);

@@ -91,7 +91,7 @@ impl CachedQuery {
             }
             locks.push((table.id, mode));
             for member in catalog.visible_descendants(table.id) {
-                tables.entry(member.id).and_modify(|known| *known = mode.max(*known)).or_insert(mode);
+                tables.entry(member.id).and_modify(|entry| *entry = mode.max(*entry)).or_insert(mode);
             }
         }
         Ok(Arc::new(CachedQuery {

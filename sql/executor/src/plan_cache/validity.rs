@@ -58,8 +58,10 @@ impl CachedQuery {
             }
         }
         // A column may have another table's row type, whose fields the plan reads by position.
-        let known = self.statement.names().tables();
-        tables.extend(known.filter(|oid| pg::types::is_stored_row_type(oids::row_type(*oid))).filter_map(oids::id_of));
+        let known_tables = self.statement.names().tables();
+        tables.extend(
+            known_tables.filter(|oid| pg::types::is_stored_row_type(oids::row_type(*oid))).filter_map(oids::id_of),
+        );
         let mut used = self.statement.named_objects();
         used.extend(tables.iter().filter(|id| before.by_id(**id).is_some()).map(|id| oids::oid_of(*id)));
         let [old, new] = [before, now].map(|catalog| {

@@ -178,30 +178,30 @@ mod tests {
 
     #[test]
     fn a_lock_is_free_when_each_taking_of_it_was_given_back() {
-        let mut held = HeldLocks::default();
-        held.add(A, false, Scope::Session);
-        held.add(A, false, Scope::Session);
-        held.add(A, true, Scope::Transaction);
-        assert!(held.covers(A, false) && held.covers(A, true) && !held.covers(B, true));
-        assert_eq!(held.remove(A, true), None, "it is the transaction's");
-        assert_eq!((held.remove(A, false), held.remove(A, false)), (Some(false), Some(true)));
-        assert_eq!(held.remove(A, false), None);
-        assert_eq!(held.end_since(0), [A]);
-        assert!(held.is_empty());
+        let mut held_locks = HeldLocks::default();
+        held_locks.add(A, false, Scope::Session);
+        held_locks.add(A, false, Scope::Session);
+        held_locks.add(A, true, Scope::Transaction);
+        assert!(held_locks.covers(A, false) && held_locks.covers(A, true) && !held_locks.covers(B, true));
+        assert_eq!(held_locks.remove(A, true), None, "it is the transaction's");
+        assert_eq!((held_locks.remove(A, false), held_locks.remove(A, false)), (Some(false), Some(true)));
+        assert_eq!(held_locks.remove(A, false), None);
+        assert_eq!(held_locks.end_since(0), [A]);
+        assert!(held_locks.is_empty());
     }
 
     #[test]
     fn a_savepoint_gives_back_what_came_after_it() {
-        let mut held = HeldLocks::default();
-        held.add(A, true, Scope::Transaction);
-        let place = held.place();
-        held.add(A, true, Scope::Transaction);
-        held.add(B, false, Scope::Transaction);
-        assert_eq!(held.end_since(place), [B]);
-        assert!(held.holds(A) && !held.covers(A, false));
-        held.add(B, false, Scope::Session);
-        assert_eq!(held.end_session(), [B]);
-        assert_eq!(held.end_since(0), [A]);
+        let mut held_locks = HeldLocks::default();
+        held_locks.add(A, true, Scope::Transaction);
+        let place = held_locks.place();
+        held_locks.add(A, true, Scope::Transaction);
+        held_locks.add(B, false, Scope::Transaction);
+        assert_eq!(held_locks.end_since(place), [B]);
+        assert!(held_locks.holds(A) && !held_locks.covers(A, false));
+        held_locks.add(B, false, Scope::Session);
+        assert_eq!(held_locks.end_session(), [B]);
+        assert_eq!(held_locks.end_since(0), [A]);
     }
 
     #[test]

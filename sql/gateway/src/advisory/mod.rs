@@ -154,8 +154,8 @@ impl SessionAdvisoryLocks {
     }
 
     fn lost(&self, state: &State) -> bool {
-        let kept = || state.lapses == self.catalog.lapses() && self.catalog.holds();
-        !state.held.is_empty() && !kept() && !self.plant.has(Planted::KeepLostLocks)
+        let is_still_held = || state.lapses == self.catalog.lapses() && self.catalog.holds();
+        !state.held.is_empty() && !is_still_held() && !self.plant.has(Planted::KeepLostLocks)
     }
 
     /// Returns whether the session holds any advisory lock.
@@ -183,8 +183,8 @@ impl SessionAdvisoryLocks {
 
     /// Takes a lock. Returns `false` if another session holds it and `ask.wait` is false. Fails with 40P01 or 55P03
     /// like a row lock.
-    pub async fn take(self: &Arc<Self>, ask: AdvisoryRequest) -> SqlResult<bool> {
-        let AdvisoryRequest { name, shared, scope, wait, .. } = ask;
+    pub async fn take(self: &Arc<Self>, request: AdvisoryRequest) -> SqlResult<bool> {
+        let AdvisoryRequest { name, shared, scope, wait, .. } = request;
         self.freed().await;
         let lapses = self.catalog.lapses();
         let (mode, on_locked) = {
@@ -210,7 +210,7 @@ impl SessionAdvisoryLocks {
         match owner
             .lock_rows(
                 &[name.queue(self.namespace)],
-                &RowLock { mode, on_locked, absent: true, label: ask.label.clone() },
+                &RowLock { mode, on_locked, absent: true, label: request.label.clone() },
             )
             .await
         {
@@ -218,7 +218,7 @@ impl SessionAdvisoryLocks {
             Err(kv::Error::RowLocked { .. }) if !wait => return Ok(false),
             Err(error) => return Err(error.into()),
         }
-        if !self.enter(&ask).await? {
+        if !self.enter(&request).await? {
             return Ok(false);
         }
         let mut state = self.state.lock();
@@ -282,8 +282,8 @@ impl SessionAdvisoryLocks {
     /// Counts a new advisory lock request as in progress. Returns the helper transaction in which the request waits,
     /// and begins that transaction if necessary.
     async fn ask(&self) -> SqlResult<Txn> {
-        let known = self.state.lock().owner.clone();
-        let begun = match known {
+        let known_owner = self.state.lock().owner.clone();
+        let begun = match known_owner {
             Some(owner) => owner,
             None => self.config.client.begin().await?,
         };
@@ -301,8 +301,8 @@ impl SessionAdvisoryLocks {
 
     /// Adds this session to the lock's stored list of holders, after waiting until no live holder conflicts with it.
     /// Returns `false` if it would have to wait and `ask.wait` is false.
-    async fn enter(&self, ask: &AdvisoryRequest) -> SqlResult<bool> {
-        let (me, key) = (self.me(ask.shared), ask.name.holders(self.namespace));
+    async fn enter(&self, request: &AdvisoryRequest) -> SqlResult<bool> {
+        let (me, key) = (self.me(request.shared), request.name.holders(self.namespace));
         let until = self.state.lock().timeout.map(|limit| self.config.clock.now() + limit);
         let mut pause = FIRST_PAUSE;
         loop {
@@ -313,7 +313,7 @@ impl SessionAdvisoryLocks {
             let against: Vec<Holder> = against.copied().collect();
             let dead = self.dead(&against).await?;
             if dead.len() < against.len() {
-                if !ask.wait {
+                if !request.wait {
                     return Ok(false);
                 }
                 if until.is_some_and(|until| self.config.clock.now() >= until) {

@@ -42,7 +42,7 @@ pub fn parse_rules(text: &str) -> SqlResult<Vec<Rule>> {
     rules::parse(text).map_err(|(line, bad)| {
         let error = match bad {
             BadRule::Invalid(message) => SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message),
-            BadRule::Unsupported(what) => SqlError::unsupported(what),
+            BadRule::Unsupported(feature) => SqlError::unsupported(feature),
         };
         error.with_place(format!("line {line} of the login rules"))
     })
@@ -167,8 +167,8 @@ mod tests {
         assert!(admit(&roles, "ann").is_err());
         roles.all[0].verifier = Some(PENCIL.to_owned());
         roles.all[0].valid_until_us = Some(5);
-        let own = RequiredCredential::Password(PENCIL.parse().unwrap());
-        assert_eq!(proof(&roles, "postgres", 5), own);
+        let password = RequiredCredential::Password(PENCIL.parse().unwrap());
+        assert_eq!(proof(&roles, "postgres", 5), password);
         for (user, now_us) in [("postgres", 6), ("ann", 5)] {
             assert_eq!(proof(&roles, user, now_us), RequiredCredential::Password(Verifier::of_nobody(user, b"")));
         }

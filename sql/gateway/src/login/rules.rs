@@ -134,7 +134,8 @@ impl Word {
 impl Rule {
     fn parse(line: usize, fields: &[Vec<Word>]) -> Result<Rule, BadRule> {
         let mut fields = fields.iter();
-        let mut next = |what: &str| fields.next().ok_or_else(|| invalid(format!("end-of-line before {what}")));
+        let mut next =
+            |description: &str| fields.next().ok_or_else(|| invalid(format!("end-of-line before {description}")));
         let tls = match single(next("connection type")?)? {
             "host" => None,
             "hostssl" => Some(true),
@@ -198,7 +199,7 @@ impl Rule {
             Some(role) => is_member(role),
             None => word.keyword() == "all" || word.text == user,
         };
-        self.tls.is_none_or(|wanted| wanted == tls)
+        self.tls.is_none_or(|required| required == tls)
             && self.network.is_none_or(|network| network.contains(&address.to_canonical()))
             && self.databases.iter().any(fits_database)
             && self.users.iter().any(fits_user)

@@ -38,8 +38,8 @@ impl Throttle {
     pub fn attempt(&mut self, now: Instant, address: IpAddr, user: &str, succeeded: bool) -> Option<Duration> {
         // Hash the user name, so that a long name takes no more memory.
         let key = (address, Sha256::digest(user).into());
-        let known = self.0.get(&key).copied().filter(|(_, next)| now.since(*next) < FORGET_AFTER);
-        let (failures, next) = known.unwrap_or((0, now));
+        let entry = self.0.get(&key).copied().filter(|(_, next)| now.since(*next) < FORGET_AFTER);
+        let (failures, next) = entry.unwrap_or((0, now));
         let wait = Some(next.since(now)).filter(|wait| *wait <= LONGEST_WAIT)?;
         if !succeeded {
             self.0.put(key, ((failures + 1).min(DOUBLINGS), now + wait + FIRST_PAUSE * (1 << failures)));

@@ -56,8 +56,9 @@ impl Verifier {
     /// Returns a mock verifier that no password matches. Like a real one, its salt is stable for a given `user` and
     /// `secret`. `secret` must be the same on all nodes and unknown outside the cluster.
     pub(super) fn of_nobody(user: &str, secret: &[u8]) -> Verifier {
-        let hash =
-            |what: &str| Sha256::new().chain_update(secret).chain_update(what).chain_update(user).finalize().to_vec();
+        let hash = |description: &str| {
+            Sha256::new().chain_update(secret).chain_update(description).chain_update(user).finalize().to_vec()
+        };
         let salt = hash("salt")[..SALT_BYTES].to_vec();
         Verifier { iterations: ITERATIONS, salt, stored_key: hash("stored key"), server_key: hash("server key") }
     }

@@ -171,7 +171,7 @@ impl TableLocks {
 
 impl State {
     fn modes(&self, table: u32) -> Modes {
-        Modes::of(self.held.iter().filter(|(known, _)| *known == table).map(|(_, mode)| *mode))
+        Modes::of(self.held.iter().filter(|(candidate, _)| *candidate == table).map(|(_, mode)| *mode))
     }
 
     fn next_turn(&mut self) -> u64 {

@@ -75,7 +75,7 @@ impl TableLocks {
         (txn, mut entering): (&Txn, Txn),
         fence: &SchemaFence,
         (table, mode): (u32, Mode),
-        ask: &TableLockRequest,
+        request: &TableLockRequest,
     ) -> SqlResult<bool> {
         self.left().await;
         {
@@ -88,10 +88,10 @@ impl TableLocks {
                     .with_hint(format!("A transaction has at most {MAX_LOCKS} strong table locks.")));
             }
         }
-        let (until, place) = (ask.until(&*self.config.clock), txn.lock_place());
+        let (until, place) = (request.until(&*self.config.clock), txn.lock_place());
         let mut yields: BTreeMap<Timestamp, usize> = BTreeMap::new();
         loop {
-            let deadlock = match self.attempt((txn, entering), fence, (table, mode), (ask, until)).await? {
+            let deadlock = match self.attempt((txn, entering), fence, (table, mode), (request, until)).await? {
                 Attempt::Granted => return Ok(true),
                 Attempt::Unavailable => return Ok(false),
                 Attempt::Deadlock(deadlock) => deadlock,
@@ -116,28 +116,30 @@ impl TableLocks {
         (txn, entering): (&Txn, Txn),
         fence: &SchemaFence,
         (table, mode): (u32, Mode),
-        (ask, until): (&TableLockRequest, Option<Instant>),
+        (request, until): (&TableLockRequest, Option<Instant>),
     ) -> SqlResult<Attempt> {
         let lapses = self.catalog.lapses();
         let row_mode = if mode == Mode::Share { RowLockMode::Share } else { RowLockMode::Update };
         let mut taking = AcquireGuard { locks: self, table, taken: false };
-        let (queued, early) =
-            join(txn.lock_rows(&[record::queue_key(table)], &ask.row_lock(row_mode)), self.read_in(entering, table))
-                .await;
+        let (queued, early) = join(
+            txn.lock_rows(&[record::queue_key(table)], &request.row_lock(row_mode)),
+            self.read_in(entering, table),
+        )
+        .await;
         // The list of lock holders was read while queueing. If it was empty, save a second read. That is safe, because
         // writing the list fails with a conflict if it has changed since.
         let early = early.ok().filter(|(_, holders)| holders.is_empty());
         match queued {
             Ok(_) => {}
-            Err(kv::Error::RowLocked { .. }) if !ask.wait => return Ok(Attempt::Unavailable),
+            Err(kv::Error::RowLocked { .. }) if !request.wait => return Ok(Attempt::Unavailable),
             Err(error) => return Err(error.into()),
         }
         let modes = self.modes(table).with(mode);
         let me = Holder { session: self.me, turn: self.state.lock().next_turn(), modes };
-        if !self.enter((table, early), me, mode, (ask, until)).await? {
+        if !self.enter((table, early), me, mode, (request, until)).await? {
             return Ok(Attempt::Unavailable);
         }
-        match self.call_back(txn, (table, me), mode, (ask, until)).await? {
+        match self.call_back(txn, (table, me), mode, (request, until)).await? {
             Attempt::Granted => {}
             other => return Ok(other),
         }
@@ -159,7 +161,7 @@ impl TableLocks {
         (table, mut early): (u32, Option<(Txn, Vec<Holder>)>),
         me: Holder,
         mode: Mode,
-        (ask, until): (&TableLockRequest, Option<Instant>),
+        (request, until): (&TableLockRequest, Option<Instant>),
     ) -> SqlResult<bool> {
         let mut pause = FIRST_PAUSE;
         loop {
@@ -171,7 +173,7 @@ impl TableLocks {
             let against: Vec<Holder> = against.copied().collect();
             let dead = self.dead(&against).await?;
             if dead.len() < against.len() {
-                if !ask.wait {
+                if !request.wait {
                     return Ok(false);
                 }
                 self.pause(&mut pause, until).await?;
@@ -205,8 +207,8 @@ impl TableLocks {
         let mut alive: Option<Vec<u64>> = None;
         for holder in holders {
             let SessionId { gateway, pid } = holder.session;
-            let lives = match gateways.iter().find(|(_, known)| known.gateway_id == gateway) {
-                Some((_, known)) => known.sessions.iter().any(|session| session.pid == pid),
+            let lives = match gateways.iter().find(|(_, candidate)| candidate.gateway_id == gateway) {
+                Some((_, response)) => response.sessions.iter().any(|session| session.pid == pid),
                 None => {
                     if alive.is_none() {
                         alive = Some(self.config.pd.live_gateways().await?);
@@ -240,27 +242,27 @@ impl TableLocks {
         txn: &Txn,
         (table, me): (u32, Holder),
         mode: Mode,
-        (ask, until): (&TableLockRequest, Option<Instant>),
+        (request, until): (&TableLockRequest, Option<Instant>),
     ) -> SqlResult<Attempt> {
         let clock = &self.config.clock;
         let mut acknowledged = BTreeSet::new();
-        let (mut look, mut in_the_way) = (FIRST_LOOK, Vec::new());
+        let (mut poll_interval, mut in_the_way) = (FIRST_LOOK, Vec::new());
         loop {
             let began = clock.now();
-            let asked = self.ask_gateways((table, me, mode), look, &mut acknowledged);
-            let round = match self.unless_ended(asked, (txn, table, &in_the_way), (ask, until)).await {
+            let call_back = self.ask_gateways((table, me, mode), poll_interval, &mut acknowledged);
+            let round = match self.unless_ended(call_back, (txn, table, &in_the_way), (request, until)).await {
                 Ok(round) => round?,
                 Err(kv::Error::Deadlock(deadlock)) => return Ok(Attempt::Deadlock(deadlock)),
                 Err(error) => return Err(error.into()),
             };
-            if round.done || !ask.wait {
+            if round.done || !request.wait {
                 return Ok(if round.done { Attempt::Granted } else { Attempt::Unavailable });
             }
             if round.in_the_way.is_empty() && clock.now().since(began) < MAX_PAUSE {
                 // Some gateway has not answered, so pause and ask again. It cannot be ignored until its lease expires.
                 clock.sleep(MAX_PAUSE).await;
             }
-            (look, in_the_way) = (LOOK, round.in_the_way);
+            (poll_interval, in_the_way) = (LOOK, round.in_the_way);
         }
     }
 
@@ -270,13 +272,13 @@ impl TableLocks {
         &self,
         round: impl Future<Output = SqlResult<PollResult>>,
         (txn, table, in_the_way): (&Txn, u32, &[Timestamp]),
-        (ask, until): (&TableLockRequest, Option<Instant>),
+        (request, until): (&TableLockRequest, Option<Instant>),
     ) -> Result<SqlResult<PollResult>, kv::Error> {
         let (clock, key) = (&self.config.clock, record::queue_key(table));
         let behind = async {
             match in_the_way.is_empty() {
                 true => std::future::pending().await,
-                false => txn.wait_behind(&key, in_the_way, &ask.label).await,
+                false => txn.wait_behind(&key, in_the_way, &request.label).await,
             }
         };
         let late = async {
@@ -296,7 +298,7 @@ impl TableLocks {
     async fn ask_gateways(
         &self,
         (table, me, mode): (u32, Holder, Mode),
-        look: std::time::Duration,
+        poll_interval: std::time::Duration,
         acknowledged: &mut BTreeSet<u64>,
     ) -> SqlResult<PollResult> {
         let request = CallBackRequest {
@@ -305,16 +307,16 @@ impl TableLocks {
             pid: self.me.pid,
             modes: me.modes.bits().into(),
             turn: me.turn,
-            wait_ms: look.as_millis() as u64,
+            wait_ms: poll_interval.as_millis() as u64,
         };
-        let own = async {
-            let uses = self.catalog.called_back(table, me, look).await;
+        let local_answer = async {
+            let uses = self.catalog.called_back(table, me, poll_interval).await;
             GatewayResponse { gateway_id: self.me.gateway, uses, ..GatewayResponse::default() }
         };
         let live = self.config.pd.live_gateways();
-        let (answers, live, own) = join3(self.config.client.call_back(request), live, own).await;
+        let (answers, live, local_answer) = join3(self.config.client.call_back(request), live, local_answer).await;
         let mut in_the_way = Vec::new();
-        for answer in answers?.into_iter().filter(|answer| answer.gateway_id != self.me.gateway).chain([own]) {
+        for answer in answers?.into_iter().filter(|answer| answer.gateway_id != self.me.gateway).chain([local_answer]) {
             let stands = |used: &&TableUse| Modes::from_bits(used.modes as u8).exclude(mode);
             let against: Vec<&TableUse> = answer.uses.iter().filter(stands).collect();
             if against.is_empty() {
@@ -329,8 +331,8 @@ impl TableLocks {
     /// Detaches from `txn` the row locks that serve as its table locks' wait queues. They then outlast the commit, and
     /// keep waiters blocked until [`TableLocks::end`]. Returns `None` if there are no table locks.
     pub fn detach(&self, txn: &Txn) -> Option<DetachedRows> {
-        let held = &self.state.lock().held;
-        let queues: Vec<Bytes> = held.iter().map(|(table, _)| record::queue_key(*table)).collect();
+        let held_locks = &self.state.lock().held;
+        let queues: Vec<Bytes> = held_locks.iter().map(|(table, _)| record::queue_key(*table)).collect();
         (!queues.is_empty()).then(|| txn.detach_rows(&queues))
     }
 
@@ -423,7 +425,7 @@ impl TableLocks {
     async fn try_leave(&self, table: u32, holder: Holder) -> SqlResult<bool> {
         let (txn, mut holders) = self.read(table).await?;
         let before = holders.len();
-        holders.retain(|known| known.session != self.me);
+        holders.retain(|candidate| candidate.session != self.me);
         if holders.len() == before {
             return Ok(true);
         }

@@ -34,15 +34,16 @@ pub struct WeakLockRequest {
 
 impl TableLocks {
     /// Waits until no strong (DDL) table lock blocks the request of `txn`. With NOWAIT, returns `false` if one does.
-    pub async fn wait(&self, txn: &Txn, wanted: WeakLockRequest, ask: &TableLockRequest) -> SqlResult<bool> {
+    pub async fn wait(&self, txn: &Txn, request: WeakLockRequest, ask: &TableLockRequest) -> SqlResult<bool> {
         if !ask.wait {
-            self.look(wanted, false).await?;
-            return Ok(!self.is_stopped(wanted));
+            self.look(request, false).await?;
+            return Ok(!self.is_stopped(request));
         }
-        let key = [record::queue_key(wanted.table)];
-        let row_mode = if wanted.mode == Mode::RowExclusive { RowLockMode::NoKeyUpdate } else { RowLockMode::KeyShare };
+        let key = [record::queue_key(request.table)];
+        let row_mode =
+            if request.mode == Mode::RowExclusive { RowLockMode::NoKeyUpdate } else { RowLockMode::KeyShare };
         let lock = ask.row_lock(row_mode);
-        let mut lowered = pin!(self.lowered(wanted, ask));
+        let mut lowered = pin!(self.lowered(request, ask));
         let waited = match select(lowered.as_mut(), pin!(txn.lock_rows(&key, &lock))).await {
             Either::Left((lowered, _)) => lowered,
             // Getting to the head of the wait queue does not prove that the table is free, because a leader change can
@@ -50,7 +51,7 @@ impl TableLocks {
             Either::Right((Ok(_), _)) => lowered.await,
             Either::Right((Err(error), _)) => Err(error.into()),
         };
-        if self.modes(wanted.table).is_empty() {
+        if self.modes(request.table).is_empty() {
             txn.give_up_rows(&key).await;
         }
         waited.map(|()| true)
@@ -62,13 +63,13 @@ impl TableLocks {
 
     /// Waits until this gateway learns that the blocking DDL lock is released. Also polls the stored list of holders,
     /// in case the release message was lost.
-    async fn lowered(&self, wanted: WeakLockRequest, ask: &TableLockRequest) -> SqlResult<()> {
+    async fn lowered(&self, request: WeakLockRequest, ask: &TableLockRequest) -> SqlResult<()> {
         let until = ask.until(&*self.config.clock);
         let (clock, barriers) = (&self.config.clock, self.catalog.barriers());
         let mut pause = MAX_PAUSE;
         loop {
             let lowered = pin!(barriers.lowered());
-            if !self.is_stopped(wanted) {
+            if !self.is_stopped(request) {
                 return Ok(());
             }
             let left = until.map_or(pause, |until| until.since(clock.now()));
@@ -79,34 +80,34 @@ impl TableLocks {
             // Only one waiting session per node polls the table's stored lock holders. The others sleep longer, and
             // take over if that session stops polling.
             pause = IDLE_PAUSE;
-            if let Some(look) = barriers.claim_look(wanted.table, clock.now(), MAX_PAUSE / 2) {
+            if let Some(check_count) = barriers.claim_look(request.table, clock.now(), MAX_PAUSE / 2) {
                 pause = MAX_PAUSE;
-                self.look(wanted, look.is_multiple_of(LOOKS_FOR_DEAD)).await?;
+                self.look(request, check_count.is_multiple_of(LOOKS_FOR_DEAD)).await?;
             }
         }
     }
 
     /// Lowers this node's barriers (in-memory copies of DDL locks) on the table if their session is no longer in the
     /// stored list of holders. With `thorough`, also lowers those whose session has died.
-    async fn look(&self, wanted: WeakLockRequest, thorough: bool) -> SqlResult<()> {
+    async fn look(&self, request: WeakLockRequest, thorough: bool) -> SqlResult<()> {
         // List the barriers before reading the stored holders. Otherwise a lock taken between the two reads would have
         // a barrier but no holder, and its barrier would be lowered by mistake.
-        let seen = self.catalog.barriers().on(wanted.table);
+        let seen = self.catalog.barriers().on(request.table);
         let against = seen.iter().filter(|holder| holder.session != self.me);
         let against: Vec<Holder> = against.copied().collect();
         if against.is_empty() {
             return Ok(());
         }
-        let (_, record) = self.read(wanted.table).await?;
-        let stands = |holder: &Holder| record.iter().any(|known| known.session == holder.session);
+        let (_, record) = self.read(request.table).await?;
+        let stands = |holder: &Holder| record.iter().any(|candidate| candidate.session == holder.session);
         let (stand, mut gone): (Vec<Holder>, Vec<Holder>) = against.into_iter().partition(stands);
         if thorough {
             gone.extend(self.dead(&stand).await?);
             // Read the holders again, which also updates this gateway's catalog. A dead session may have committed a
             // schema change just before it died.
-            self.read(wanted.table).await?;
+            self.read(request.table).await?;
         }
-        self.catalog.barriers().lower(wanted.table, &gone);
+        self.catalog.barriers().lower(request.table, &gone);
         Ok(())
     }
 }

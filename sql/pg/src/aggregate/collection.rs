@@ -42,15 +42,15 @@ enum Items {
 
 /// Appends the JSON form of a value of the type `of` to `text`. With `is_key`, that is a string.
 pub(super) fn append_json(
-    of: u32,
+    type_oid: u32,
     value: &Value,
     is_key: bool,
     runtime: &Runtime<'_>,
     text: &mut String,
 ) -> Result<()> {
-    let value = &*any_array::for_json(of, value);
-    let value = object_names::printable(of, value, runtime);
-    let (of, value) = lsn_output::printable(of, &value);
+    let value = &*any_array::for_json(type_oid, value);
+    let value = object_names::printable(type_oid, value, runtime);
+    let (of, value) = lsn_output::printable(type_oid, &value);
     rupg_func::json_value(of, &value, is_key, runtime, text)
 }
 

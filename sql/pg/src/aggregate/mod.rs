@@ -57,16 +57,17 @@ impl AggregateCall {
     ) -> Result<Vec<(usize, usize)>> {
         let (mut owners, mut shared) = (Vec::<(usize, &Aggref, &transition::Transition)>::new(), Vec::new());
         for (at, call) in calls.enumerate() {
-            let (State::Transition(state), ExprKind::Agg(own)) = (&call.function(runtime)?.initial, &call.expr().kind)
+            let (State::Transition(state), ExprKind::Agg(aggregate)) =
+                (&call.function(runtime)?.initial, &call.expr().kind)
             else {
                 continue;
             };
             if !state.is_shareable() || call.expr().children().into_iter().any(crate::tree::is_volatile) {
                 continue;
             }
-            match owners.iter().find(|(_, other, others)| state.is_like(others) && has_same_inputs(own, other)) {
+            match owners.iter().find(|(_, other, others)| state.is_like(others) && has_same_inputs(aggregate, other)) {
                 Some((owner, ..)) => shared.push((*owner, at)),
-                None => owners.push((at, &**own, state)),
+                None => owners.push((at, &**aggregate, state)),
             }
         }
         Ok(shared)
@@ -75,13 +76,13 @@ impl AggregateCall {
 
 fn has_same_inputs(one: &Aggref, other: &Aggref) -> bool {
     let has_same_filter = match (&one.filter, &other.filter) {
-        (Some(own), Some(others)) => own.same(others),
-        (own, others) => own.is_none() && others.is_none(),
+        (Some(left), Some(others)) => left.same(others),
+        (left, others) => left.is_none() && others.is_none(),
     };
     has_same_filter
         && (one.nargs, one.args.len(), &one.order, &one.distinct)
             == (other.nargs, other.args.len(), &other.order, &other.distinct)
-        && one.args.iter().zip(&other.args).all(|(own, others)| own.same(others))
+        && one.args.iter().zip(&other.args).all(|(left, others)| left.same(others))
 }
 
 /// A compiled call of an aggregate function.

@@ -149,8 +149,8 @@ impl State {
 impl Accumulator {
     /// Takes over the inputs of a call with which this one [shares its state](super::AggregateCall::shared_states).
     pub fn copy_state(&mut self, other: &Accumulator) {
-        if let (State::Transition(own), State::Transition(other)) = (&mut self.0, &other.0) {
-            own.copy_state(other);
+        if let (State::Transition(transition), State::Transition(other)) = (&mut self.0, &other.0) {
+            transition.copy_state(other);
         }
     }
 

@@ -55,10 +55,13 @@ impl Transition {
         let collation = arguments.last().copied().filter(|of| collations::is_collation_type(*of));
         let arguments = &arguments[..arguments.len() - usize::from(collation.is_some())];
         let catalog = Env::catalog(runtime).filter(|_| is_moving);
-        let moving =
-            catalog.and_then(|catalog| catalog.aggregates().find(|it| it.function == row.fnoid && it.minvtransfn != 0));
+        let moving = catalog.and_then(|catalog| {
+            catalog.aggregates().find(|aggregate| aggregate.function == row.fnoid && aggregate.minvtransfn != 0)
+        });
         let (forward, last, has_extra, declared, initial) = match moving {
-            Some(it) => (it.mtransfn, it.mfinalfn, it.mfinalextra, it.mtranstype, it.minitval.as_deref()),
+            Some(moving) => {
+                (moving.mtransfn, moving.mfinalfn, moving.mfinalextra, moving.mtranstype, moving.minitval.as_deref())
+            }
             None => (row.transfn, row.finalfn, row.finalextra, row.transtype, row.initval),
         };
         let state_type = match types::is_polymorphic(declared) {
@@ -74,11 +77,12 @@ impl Transition {
         let step = |function| support(function, &all, state_type);
         let of_last = if has_extra { &all[..] } else { &all[..1] };
         let last = (last != 0).then(|| support(last, of_last, result)).transpose()?;
-        let definition = Env::catalog(runtime).and_then(|all| all.aggregates().find(|it| it.function == row.fnoid));
+        let definition =
+            Env::catalog(runtime).and_then(|all| all.aggregates().find(|aggregate| aggregate.function == row.fnoid));
         let functions = Arc::new(SupportFunctions {
-            is_shareable: definition.is_some_and(|it| it.finalmodify != b'w'),
+            is_shareable: definition.is_some_and(|definition| definition.finalmodify != b'w'),
             forward: step(forward)?,
-            inverse: moving.map(|it| step(it.minvtransfn)).transpose()?,
+            inverse: moving.map(|aggregate| step(aggregate.minvtransfn)).transpose()?,
             last: last.map(|function| (function, of_last.len())),
             collation,
             has_initial_value: initial.is_some(),
@@ -98,10 +102,10 @@ impl Transition {
 
     /// Returns true if the same inputs give both aggregates the same state, and both may share it.
     pub fn is_like(&self, other: &Self) -> bool {
-        let (own, others) = (&self.functions.forward, &other.functions.forward);
+        let (forward, others) = (&self.functions.forward, &other.functions.forward);
         self.is_shareable()
             && other.is_shareable()
-            && (own.row.oid, own.result) == (others.row.oid, others.result)
+            && (forward.row.oid, forward.result) == (others.row.oid, others.result)
             && self.state == other.state
     }
 

@@ -10,21 +10,21 @@ use crate::{Runtime, SessionSnapshot, compat::any_array, extensions::base_type::
 
 /// Returns the `anyarray` with these values of the type `of`, or NULL if there are none. Arrays, and the values of a
 /// user's type, are listed by their texts and their JSON forms under the settings `session_snapshot`.
-pub fn value_list(of: u32, values: Vec<Value>, session_snapshot: &SessionSnapshot) -> Result<Value> {
+pub fn value_list(type_oid: u32, values: Vec<Value>, session_snapshot: &SessionSnapshot) -> Result<Value> {
     if values.is_empty() {
         return Ok(Value::Null);
     }
     let array = |values: Vec<Value>| Value::Array(Box::new(Array::one(values.into_iter().map(Some).collect())));
     let array_type =
-        builtin::type_by_oid(of).map(|row| row.array).filter(|array| (1..FIRST_NORMAL_OID).contains(array));
+        builtin::type_by_oid(type_oid).map(|row| row.array).filter(|array| (1..FIRST_NORMAL_OID).contains(array));
     if let Some(array_type) = array_type {
         return Ok(any_array::wrap(array_type, array(values)));
     }
-    let (runtime, mut texts, mut documents) = (Runtime::for_type(session_snapshot, of), Vec::new(), Vec::new());
+    let (runtime, mut texts, mut documents) = (Runtime::for_type(session_snapshot, type_oid), Vec::new(), Vec::new());
     for value in values {
         let mut json = String::new();
-        texts.push(Value::Text(runtime.output(of, &value)?));
-        let (cast_type, value) = with_json_casts(of, value)?;
+        texts.push(Value::Text(runtime.output(type_oid, &value)?));
+        let (cast_type, value) = with_json_casts(type_oid, value)?;
         append_json(cast_type, &value, false, &runtime, &mut json)?;
         documents.push(Value::Text(json));
     }

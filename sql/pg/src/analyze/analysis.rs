@@ -400,7 +400,8 @@ impl Statement {
         crate::parse::walk::visit_mut(&mut query, &mut crate::functions::column_size::mark_stored);
         each_query(&mut query, &mut overrides::put_in);
         let collations = collations::put_in(&mut query, names, runtime, || rupg_func::Session::schemas(runtime))?;
-        let collations = collations.into_iter().map(|own| (own.collation(), own.is_conflict())).collect();
+        let collations =
+            collations.into_iter().map(|collation| (collation.collation(), collation.is_conflict())).collect();
         let names = system::put_in(&mut query, names)?;
         system::settle_table_oids(&mut query);
         let statement = Statement { query, names, refusal, collations, arbiter_condition: None };
@@ -413,7 +414,7 @@ impl Statement {
     /// Returns whether a statement that rules have produced is an action that returns rows: a SELECT or VALUES.
     pub fn is_select_action(&self) -> bool {
         let is_notify =
-            self.query.targets.first().is_some_and(|own| own.name == crate::compat::rules::rule_notify::MARKER);
+            self.query.targets.first().is_some_and(|target| target.name == crate::compat::rules::rule_notify::MARKER);
         self.query.write.is_none() && !is_notify
     }
 
@@ -444,7 +445,7 @@ impl Statement {
 /// Writes the default arguments of users' functions into their calls if they compute with a type of an extension or
 /// with COLLATE. The passes that give those their meaning run before the planner adds the other defaults.
 fn expand_defaults(query: &mut Query, names: &AnalyzerCatalog) {
-    let has_defaults = |oid: u32| names.catalog().function(oid).is_some_and(|own| own.nargdefaults > 0);
+    let has_defaults = |oid: u32| names.catalog().function(oid).is_some_and(|function| function.nargdefaults > 0);
     if !query.funcs.iter().any(|oid| has_defaults(*oid)) {
         return;
     }
@@ -459,9 +460,10 @@ fn expand_defaults(query: &mut Query, names: &AnalyzerCatalog) {
             && has_defaults(call.oid)
             && let Ok(Cow::Owned(all)) = rupg_analyze::expand_arguments(call)
         {
-            let defaults =
-                Vec::from_iter(all.iter().filter(|own| own.as_const().is_none() && !call.args.contains(own)));
-            if defaults.iter().any(|own| own.find(0, &mut needs_pass).is_some()) {
+            let defaults = Vec::from_iter(
+                all.iter().filter(|argument| argument.as_const().is_none() && !call.args.contains(argument)),
+            );
+            if defaults.iter().any(|candidate| candidate.find(0, &mut needs_pass).is_some()) {
                 for default in defaults {
                     default.find(0, &mut |part, _| {
                         called.extend(function_of(part));

@@ -55,7 +55,10 @@ fn drop_varchar_cast(node: &mut Node, table: &Relation) {
     if let Node::TypeCast(cast) = node
         && cast.typeName.as_ref().is_some_and(|name| strings(&name.names).eq(["text"]))
         && let Some(Node::ColumnRef(column)) = &cast.arg
-        && table.columns.iter().any(|own| own.ty == oid::VARCHAR && strings(&column.fields).eq([own.name.as_str()]))
+        && table
+            .columns
+            .iter()
+            .any(|candidate| candidate.ty == oid::VARCHAR && strings(&column.fields).eq([candidate.name.as_str()]))
     {
         *node = Node::ColumnRef(column.clone());
     }
@@ -104,8 +107,10 @@ pub(super) fn extend(
     };
     let (Some(definition), mut terms) = (catalog.relation(table), Vec::new()) else { return Ok(None) };
     for index in catalog.relations() {
-        let unique = index.index.as_ref().filter(|own| own.table == table && own.unique);
-        if let Some(predicate) = unique.and_then(|own| own.predicate.as_deref()).filter(|stored| is_wanted(stored)) {
+        let unique = index.index.as_ref().filter(|candidate| candidate.table == table && candidate.unique);
+        if let Some(predicate) =
+            unique.and_then(|unique| unique.predicate.as_deref()).filter(|stored| is_wanted(stored))
+        {
             terms.extend(parse_predicate(predicate, definition, runtime)?);
         }
     }
@@ -156,12 +161,13 @@ impl Statement {
             return Err(not_yet("a generic plan for a parameter in the index condition of ON CONFLICT"));
         }
         let condition = fold::condition(condition.clone(), parameters, runtime)?;
-        let (given, mut indexes) = (conjuncts(&condition), Vec::new());
+        let (premises, mut indexes) = (conjuncts(&condition), Vec::new());
         for index in &write.unique {
             for predicate in index.derived.iter().flat_map(|derived| &derived.predicate) {
                 let predicate = fold::condition(predicate.clone(), None, runtime)?;
-                let holds =
-                    |needed: &Expr| given.iter().any(|term| term.same(needed)) || implies(&given, needed, &reads_row);
+                let holds = |needed: &Expr| {
+                    premises.iter().any(|term| term.same(needed)) || implies(&premises, needed, &reads_row)
+                };
                 if !conjuncts(&predicate).into_iter().all(holds) {
                     indexes.push(index.oid);
                     break;

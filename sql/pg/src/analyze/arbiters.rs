@@ -28,8 +28,8 @@ impl AnalyzerCatalog {
             };
             let named = clauses.iter().find(|clause| clause.position == at);
             let named = named.map(|clause| self.find_collation(&clause.name, &[])).transpose()?;
-            if let Some(own) = named.or(derived).filter(|own| own.oid != column.collation) {
-                self.catalog_mut().set_index_column(index, at, *class, own.oid, column)?;
+            if let Some(collation) = named.or(derived).filter(|collation| collation.oid != column.collation) {
+                self.catalog_mut().set_index_column(index, at, *class, collation.oid, column)?;
             }
         }
         Ok(())
@@ -40,7 +40,9 @@ impl AnalyzerCatalog {
     pub(super) fn match_arbiters(&self, query: &mut Query, clauses: &[KeyCollation], schemas: &[String]) -> Result<()> {
         try_visit_mut(query, |query| {
             let Some(write) = query.write.as_mut() else { return Ok(()) };
-            let Some(conflict) = write.on_conflict.as_mut().filter(|own| !own.all) else { return Ok(()) };
+            let Some(conflict) = write.on_conflict.as_mut().filter(|on_conflict| !on_conflict.all) else {
+                return Ok(());
+            };
             for clause in clauses.iter().filter(|clause| clause.table == write.name) {
                 let collation = self.find_collation(&clause.name, schemas)?.oid;
                 conflict.arbiters.retain(|at| self.has_key(write.unique[*at].oid, clause.column.as_deref(), collation));
@@ -55,7 +57,9 @@ impl AnalyzerCatalog {
 
     /// Returns true if an index has a key with this collation on the named column, or else on an expression.
     fn has_key(&self, index: u32, column: Option<&str>, collation: u32) -> bool {
-        let Some(info) = self.catalog().relation(index).and_then(|own| own.index.as_ref()) else { return false };
+        let Some(info) = self.catalog().relation(index).and_then(|relation| relation.index.as_ref()) else {
+            return false;
+        };
         let number = column.and_then(|name| self.catalog().relation(info.table)?.column_number(name)).unwrap_or(0);
         info.keys.iter().zip(&info.collations).any(|key| key == (&number, &collation))
     }

@@ -135,8 +135,11 @@ impl Statement {
         let mut hidden = Vec::new();
         for (at, _) in self.cursor_relations() {
             let key_column = |place: &usize| {
-                let own = self.query.relations[at].columns.get(*place)?;
-                Some(Expr { typmod: own.typmod, ..column(at, i16::try_from(place + 1).ok()?, own.ty) })
+                let relation_column = self.query.relations[at].columns.get(*place)?;
+                Some(Expr {
+                    typmod: relation_column.typmod,
+                    ..column(at, i16::try_from(place + 1).ok()?, relation_column.ty)
+                })
             };
             match primary_key {
                 Some(places) => hidden.extend(places.iter().map(key_column).collect::<Option<Vec<_>>>()?),

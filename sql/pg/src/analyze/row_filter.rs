@@ -105,7 +105,8 @@ fn violation(expr: &Expr) -> Option<&'static str> {
         return Some("User-defined types are not allowed.");
     }
     let is_allowed = |oid: u32| {
-        object_of(oid).is_none() && tree::function(oid).is_some_and(|known| known.volatility == Volatility::Immutable)
+        object_of(oid).is_none()
+            && tree::function(oid).is_some_and(|function| function.volatility == Volatility::Immutable)
     };
     (!function.is_none_or(is_allowed)).then_some("User-defined or built-in mutable functions are not allowed.")
 }

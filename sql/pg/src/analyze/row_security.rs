@@ -155,9 +155,9 @@ impl Rewrite<'_> {
                 (None, Source::Given) => continue,
                 (None, Source::Target(write)) => self.of_target(write, through)?,
                 (None, Source::RuleRows) => {
-                    let mut own =
+                    let mut own_perms =
                         self.perms.iter().filter(|perm| perm.relid == *oid && privileges::through(perm) == through);
-                    let is_updated = own.any(|perm| perm.required & UPDATE.1 != 0);
+                    let is_updated = own_perms.any(|perm| perm.required & UPDATE.1 != 0);
                     self.of_read(*oid, through, locked || is_updated)?
                 }
                 (None, Source::Read) => self.of_read(*oid, through, locked)?,
@@ -195,9 +195,9 @@ impl Rewrite<'_> {
         // owner.
         let readers: Vec<_> = self.perms.iter().filter(|perm| perm.relid == table).map(privileges::through).collect();
         let readers = if readers.is_empty() || readers.contains(&through) { vec![through] } else { readers };
-        let wanted: &[_] =
+        let required: &[_] =
             if locked { &[(UPDATE, Clause::Using), (SELECT, Clause::Using)] } else { &[(SELECT, Clause::Using)] };
-        self.conditions(table, &readers, wanted)
+        self.conditions(table, &readers, required)
     }
 
     /// Returns the roles whose policies apply to the target table of `write`, and whether the statement also reads that
@@ -219,12 +219,12 @@ impl Rewrite<'_> {
 
     fn of_target(&mut self, write: &Write, through: Option<u32>) -> Result<Conditions> {
         let (writers, reads) = self.writers(write, through);
-        let own = match write.kind {
+        let command = match write.kind {
             WriteKind::Update => Some(UPDATE),
             WriteKind::Delete => Some(DELETE),
             WriteKind::Insert | WriteKind::Merge => None,
         };
-        let commands = own.into_iter().chain((reads || own.is_none()).then_some(SELECT));
+        let commands = command.into_iter().chain((reads || command.is_none()).then_some(SELECT));
         self.conditions(write.table, &writers, &commands.map(|command| (command, Clause::Using)).collect::<Vec<_>>())
     }
 
@@ -245,15 +245,15 @@ impl Rewrite<'_> {
         };
         let mut ctes = Vec::new();
         for check in checks {
-            let own = match check {
+            let own_clause = match check {
                 Inserted => (INSERT, Clause::Check),
                 Updated => (UPDATE, Clause::Check),
                 BeforeUpdate => (UPDATE, Clause::Using),
                 BeforeDelete => (DELETE, Clause::Using),
             };
             let visible = (reads && (!merges || *check == Updated)).then_some((SELECT, Clause::Using));
-            let wanted: Vec<_> = [own].into_iter().chain(visible).collect();
-            let (row, clause) = match own.1 {
+            let required: Vec<_> = [own_clause].into_iter().chain(visible).collect();
+            let (row, clause) = match own_clause.1 {
                 Clause::Check => ("new", ""),
                 Clause::Using => (if merges { "target" } else { "new" }, " (USING expression)"),
             };
@@ -265,7 +265,7 @@ impl Rewrite<'_> {
                 Target { name, expr, origin: None, junk: false }
             };
             let targets: Vec<Target> =
-                self.conditions(write.table, &writers, &wanted)?.into_iter().map(target).collect();
+                self.conditions(write.table, &writers, &required)?.into_iter().map(target).collect();
             if !targets.is_empty() {
                 ctes.push(self.check(*check, write.table, targets));
             }
@@ -277,10 +277,10 @@ impl Rewrite<'_> {
     /// column per condition. Each column's name is the error message to raise if the condition fails.
     fn check(&self, check: RowCheck, table: u32, targets: Vec<Target>) -> Cte {
         let columns = self.names.catalog().relation(table).into_iter().flat_map(|relation| &relation.columns);
-        let columns = columns.map(|known| Column {
-            name: known.name.clone(),
-            ty: known.ty,
-            typmod: known.typmod,
+        let columns = columns.map(|column| Column {
+            name: column.name.clone(),
+            ty: column.ty,
+            typmod: column.typmod,
             not_null: false,
         });
         let relations = vec![Relation { oid: table, ..tree::given(columns.collect()) }];
@@ -297,11 +297,16 @@ impl Rewrite<'_> {
     ///
     /// Permissive policies are joined by OR, and each restrictive policy is a separate condition. Column references in
     /// the conditions use range table index 0 for `table`.
-    fn conditions(&mut self, table: u32, readers: &[Option<u32>], wanted: &[(Command, Clause)]) -> Result<Conditions> {
+    fn conditions(
+        &mut self,
+        table: u32,
+        readers: &[Option<u32>],
+        required: &[(Command, Clause)],
+    ) -> Result<Conditions> {
         let mut all = Conditions::new();
         for through in readers {
             let Some(policies) = self.authority.policies(table, *through)? else { continue };
-            for (command, clause) in wanted {
+            for (command, clause) in required {
                 let (mut permissive, mut restrictive) = (Vec::new(), Vec::new());
                 for policy in policies.iter().filter(|policy| [b'*', command.0].contains(&policy.command)) {
                     let Policy { using, check, .. } = *policy;
@@ -367,7 +372,7 @@ fn combined(op: BoolOp, mut parts: Vec<Expr>) -> Expr {
 fn add_gate(query: &mut Query, at: usize, conditions: Conditions) -> Result<()> {
     fn find(item: &mut FromItem, at: usize) -> Option<&mut FromItem> {
         match item {
-            FromItem::Relation(known) => (*known == at).then_some(item),
+            FromItem::Relation(relation) => (*relation == at).then_some(item),
             FromItem::Join(join) => find(&mut join.left, at).or_else(|| find(&mut join.right, at)),
         }
     }

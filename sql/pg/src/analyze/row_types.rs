@@ -42,7 +42,7 @@ impl Statement {
     }
 
     fn needs_row_types(&self) -> bool {
-        let mut is_needed = self.parameters().iter().any(|own| is_row_or_type_name(*own))
+        let mut is_needed = self.parameters().iter().any(|parameter| is_row_or_type_name(*parameter))
             || self.arbiter_condition.as_deref().is_some_and(is_needed_by);
         visit(&self.query, &mut |query| {
             let mut columns = query.relations.iter().flat_map(|relation| &relation.columns);

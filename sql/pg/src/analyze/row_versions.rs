@@ -47,7 +47,9 @@ impl Statement {
     pub(crate) fn check_snapshot_uses(&self) -> Result<()> {
         let returns = |prefix: &str| {
             self.query.targets.iter().any(|target| match &target.expr.kind {
-                ExprKind::Func(call) => tree::function(call.oid).is_some_and(|own| own.body.starts_with(prefix)),
+                ExprKind::Func(call) => {
+                    tree::function(call.oid).is_some_and(|function| function.body.starts_with(prefix))
+                }
                 _ => false,
             })
         };
@@ -63,7 +65,9 @@ impl Statement {
         visit(&self.query, &mut |query| {
             let is_system = |var: &Var| {
                 let relation = query.relations.get(var.relation).filter(|_| var.levels_up == 0);
-                relation.is_some_and(|own| own.subquery.is_some() || (own.oid != 0 && oids::is_system(own.oid)))
+                relation.is_some_and(|relation| {
+                    relation.subquery.is_some() || (relation.oid != 0 && oids::is_system(relation.oid))
+                })
             };
             let is_stored = |var: &Var| var.attnum == attnum && !is_system(var);
             is_read |= query.exprs().into_iter().any(|expr| has_column(expr, is_stored));

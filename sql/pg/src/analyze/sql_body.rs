@@ -83,7 +83,8 @@ fn statement_with_casts(
 ) -> Result<Option<String>> {
     let Some(names) = runtime.names().filter(|_| script.borrow().planned(at)) else { return Ok(None) };
     let (text, count) = (script.borrow().statements[at].1.clone(), script.borrow().statements.len());
-    let results = Vec::from_iter(names.catalog().function(function).filter(|_| at + 1 == count).map(|it| it.rettype));
+    let results =
+        Vec::from_iter(names.catalog().function(function).filter(|_| at + 1 == count).map(|function| function.rettype));
     let analyse = |tree: Node, env: &dyn Env| {
         let mut script = script.borrow_mut();
         script.statements[at].0 = tree;
@@ -102,7 +103,7 @@ pub(crate) fn validated_source(function: &Function, runtime: &Runtime<'_>) -> Re
     let (Some(mut script), Ok(parsed)) = (script, parse(corrected.as_ref().unwrap_or(&function.src))) else {
         return Ok(corrected);
     };
-    script.statements = parsed.iter().map(|it| (it.node.clone(), it.text().to_owned())).collect();
+    script.statements = parsed.iter().map(|statement| (statement.node.clone(), statement.text().to_owned())).collect();
     let script = RefCell::new(script);
     let written =
         (0..parsed.len()).map(|at| statement_with_casts(&script, (function.oid, at), &function.argtypes, runtime));
@@ -110,14 +111,14 @@ pub(crate) fn validated_source(function: &Function, runtime: &Runtime<'_>) -> Re
     if written.iter().all(Option::is_none) {
         return Ok(corrected);
     }
-    let texts = written.iter().zip(&parsed).map(|(written, given)| written.as_deref().unwrap_or(given.text()));
+    let texts = written.iter().zip(&parsed).map(|(written, original)| written.as_deref().unwrap_or(original.text()));
     Ok(Some(Vec::from_iter(texts).join("\n;")))
 }
 
 /// Splits a call's argument types into the declared ones and the oid of its collation; see [`collations::of_routine`].
 fn declared_types<'a>(function: u32, types: &'a [u32], runtime: &Runtime<'_>) -> Result<(&'a [u32], Option<u32>)> {
-    let known = runtime.shared_names()?.catalog().function(function);
-    Ok(known.map_or((types, None), |known| collations::of_routine(known.argtypes.len(), types)))
+    let known_function = runtime.shared_names()?.catalog().function(function);
+    Ok(known_function.map_or((types, None), |function| collations::of_routine(function.argtypes.len(), types)))
 }
 
 impl Statement {
@@ -134,10 +135,11 @@ impl Statement {
 /// Returns the statements in the body of an SQL function. A body `RETURN x` is turned into `SELECT x`, because the rupg
 /// library reports the required privileges for statements but not for bare expressions.
 pub(super) fn script(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
-    let known = runtime.shared_names()?.catalog().function(function).filter(|known| !known.src.is_empty());
-    let numbers = known.map_or(Ok(()), |known| crate::parse::number_syntax::check_constants(&known.src));
+    let known_function =
+        runtime.shared_names()?.catalog().function(function).filter(|candidate| !candidate.src.is_empty());
+    let numbers = known_function.map_or(Ok(()), |function| crate::parse::number_syntax::check_constants(&function.src));
     numbers.map_err(|error| error.with_position(None))?;
-    let source = known.and_then(|known| source::sql_body(known, runtime));
+    let source = known_function.and_then(|function| source::sql_body(function, runtime));
     // A function body given as a string must resolve its names with the caller's search path. The rupg library would
     // use the search path from when the function was created.
     let mut path = Vec::from_iter(
@@ -149,7 +151,7 @@ pub(super) fn script(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
     // Without a session, as in an index expression, the caller has no search path. The body then keeps the search path
     // from when the function was created.
     let has_other_path = (runtime.session_snapshot.user.has_search_path || runtime.host().authority().is_some())
-        && known.and_then(|known| known.body.as_ref()).is_some_and(|body| body.path != path);
+        && known_function.and_then(|function| function.body.as_ref()).is_some_and(|body| body.path != path);
     if source.is_none()
         && !has_other_path
         && let Some(script) = rupg_analyze::function_script(runtime, function)?
@@ -157,8 +159,8 @@ pub(super) fn script(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
         return Ok(script);
     }
     let mut names = crate::AnalyzerCatalog::clone(runtime.shared_names()?);
-    names.catalog_mut().alter_function(function, |known| {
-        let Some(body) = &mut known.body else { return };
+    names.catalog_mut().alter_function(function, |function| {
+        let Some(body) = &mut function.body else { return };
         if let Some(text) = with_atomic_body(&body.text) {
             body.text = text;
         }
@@ -166,7 +168,7 @@ pub(super) fn script(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
             body.path = path;
         }
         if let Some(source) = source {
-            known.src = source;
+            function.src = source;
         }
     })?;
     let script = thread_types::restoring(|| {

@@ -58,7 +58,7 @@ fn with_numbers(text: &str, query: &Query, function: &Function) -> Result<String
             && tokens.word(at + 1) == "."
             && function.argnames.contains(&tokens.name(at + 2));
         let length = if is_qualified { 3 } else { 1 };
-        let alias = outputs.get(&at).filter(|own| **own == length).map(|_| quoted(&tokens.name(at + length - 1)));
+        let alias = outputs.get(&at).filter(|output| **output == length).map(|_| quoted(&tokens.name(at + length - 1)));
         let alias = alias.map_or_else(String::new, |name| format!(" AS {name}"));
         edits.replace(tokens.span(at..at + length), format!("${number}{alias}"));
     }
@@ -96,9 +96,9 @@ pub(crate) fn rewrite(
         return Ok(None);
     };
     let result = query.write.as_ref().and_then(|write| write.returning.as_ref());
-    let wanted = result.map_or(&query.targets, |list| &list.targets).iter().filter(|own| !own.junk);
+    let targets = result.map_or(&query.targets, |list| &list.targets).iter().filter(|target| !target.junk);
     let main = statements.iter().find(|(_, is_main)| *is_main);
-    let fits = main.is_some_and(|(main, _)| main.types().eq(wanted.map(|own| own.expr.ty)));
+    let fits = main.is_some_and(|(main, _)| main.types().eq(targets.map(|target| target.expr.ty)));
     if at + 1 == script.statements.len() && function.rettype != VOID && !fits {
         return Err(not_yet("a function's result that needs a cast, from a table with rules"));
     }

@@ -60,7 +60,9 @@ fn correct(names: &AnalyzerCatalog, column: &str, oid: u32, value: &mut Value) -
             let mut classes = rupg_pgcatalog::builtin::opclasses().iter();
             *is_default = classes.find(|class| class.oid == oid).map_or(*is_default, is_builtin_default);
             let mut added = names.catalog().opclasses();
-            *is_default |= added.any(|own| (own.oid, own.method) == (oid, GIST) && is_undeclared_default(&own.name));
+            *is_default |= added.any(|candidate| {
+                (candidate.oid, candidate.method) == (oid, GIST) && is_undeclared_default(&candidate.name)
+            });
         }
         ("aggtransspace", Value::Int4(bytes)) => *bytes = (*bytes).max(0),
         ("opfname", _) => return !LATER_FAMILIES.contains(&oid),
@@ -81,18 +83,18 @@ fn correct(names: &AnalyzerCatalog, column: &str, oid: u32, value: &mut Value) -
 ///
 /// If `of_users` is set, only the rows whose first column is the oid of a user-defined object are returned.
 pub fn of(names: &Arc<AnalyzerCatalog>, table: &str, columns: &[(&str, u32)], of_users: bool) -> Result<Option<Rows>> {
-    let Some(known) = rupg_pgcatalog::catalog(table) else { return Ok(None) };
-    let column = |(name, oid): &(&str, u32)| match known.column(name) {
+    let Some(system_catalog) = rupg_pgcatalog::catalog(table) else { return Ok(None) };
+    let column = |(name, oid): &(&str, u32)| match system_catalog.column(name) {
         // ACL columns are left NULL, because the rupg library does not know FlareDB's privileges.
         Some(_) if !name.ends_with("acl") => format!("{name}::{}", types::shown(*oid)),
         _ => format!("NULL::{}", types::shown(*oid)),
     };
     let list: Vec<String> = columns.iter().map(column).collect();
-    let own = if known.column("oid").is_some() { "oid" } else { "0" };
+    let oid_column = if system_catalog.column("oid").is_some() { "oid" } else { "0" };
     let first = columns.first().filter(|_| of_users);
     let condition =
         first.map_or_else(String::new, |(name, _)| format!(" WHERE {name}::oid >= {}", crate::oids::oid_of(0)));
-    let text = format!("SELECT {}, {own} FROM pg_catalog.{table}{condition}", list.join(", "));
+    let text = format!("SELECT {}, {oid_column} FROM pg_catalog.{table}{condition}", list.join(", "));
     let Some(parsed) = parse(&text)?.pop() else { return Ok(None) };
     let (session_snapshot, mut names) = (SessionSnapshot::default(), Arc::clone(names));
     // The rupg library prints the default of each domain, even if the column is not read.
@@ -113,11 +115,11 @@ pub fn of(names: &Arc<AnalyzerCatalog>, table: &str, columns: &[(&str, u32)], of
             "pg_proc" => is_listed_function(oid),
             "pg_type" => {
                 for ((name, _), value) in columns.iter().zip(row) {
-                    if let Some(shown) = base_type::catalog::shown(oid, name, names.catalog()) {
-                        *value = shown;
+                    if let Some(shown_value) = base_type::catalog::shown(oid, name, names.catalog()) {
+                        *value = shown_value;
                     }
                     if *name == "typcollation" && crate::oids::object_of(oid).is_some() && value.as_oid() != Some(0) {
-                        *value = Value::Oid(names.domain_collation(oid).map_or(0, |own| own.oid));
+                        *value = Value::Oid(names.domain_collation(oid).map_or(0, |collation| collation.oid));
                     }
                 }
                 !later_type(oid)

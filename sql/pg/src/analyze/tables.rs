@@ -103,7 +103,7 @@ impl AnalyzerCatalog {
                     .collations
                     .columns
                     .iter()
-                    .any(|((table, _), own)| *table == oid_of(id) && own.collator.is_some())
+                    .any(|((table, _), collation)| *table == oid_of(id) && collation.collator.is_some())
                 || by.is_some_and(collate::names_locale);
             let marked = is_collated.then(|| collate::with_marked_partition_key(&definition)).flatten();
             self.make(&crate::compat::rows::stored_in_lists::spell_out(&marked.unwrap_or(definition)))?;
@@ -183,8 +183,9 @@ impl AnalyzerCatalog {
     ) -> Result<()> {
         let others = self.catalog().next_oid();
         self.catalog_mut().set_next_oid(oid);
-        let made = format!("ALTER TABLE {} ADD CONSTRAINT {} CHECK ({expr})", qualified(schema, table), quoted(name));
-        self.make(&made)?;
+        let statement =
+            format!("ALTER TABLE {} ADD CONSTRAINT {} CHECK ({expr})", qualified(schema, table), quoted(name));
+        self.make(&statement)?;
         self.catalog_mut().set_next_oid(others);
         Ok(())
     }

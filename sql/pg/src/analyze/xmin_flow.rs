@@ -48,8 +48,10 @@ impl Statement {
 fn has_xmin_in_definitions(names: &AnalyzerCatalog) -> bool {
     let has_word = |text: &String| text.as_bytes().windows(4).any(|word| word.eq_ignore_ascii_case(b"xmin"));
     let catalog = names.catalog();
-    catalog.functions().any(|own| has_word(&own.src) || own.body.as_ref().is_some_and(|body| has_word(&body.text)))
-        || catalog.relations().filter_map(|own| own.view.as_ref()).any(|view| has_word(&view.text))
+    catalog
+        .functions()
+        .any(|function| has_word(&function.src) || function.body.as_ref().is_some_and(|body| has_word(&body.text)))
+        || catalog.relations().filter_map(|relation| relation.view.as_ref()).any(|view| has_word(&view.text))
 }
 
 /// The tainted values that the expressions of one statement can read.
@@ -88,7 +90,7 @@ fn union(one: &[bool], other: &[bool]) -> Taints {
 }
 
 fn function_name(function: u32) -> &'static str {
-    tree::function(function).map_or("", |known| known.name)
+    tree::function(function).map_or("", |function| function.name)
 }
 
 /// Returns whether an expression depends on the order of its operands' values.
@@ -141,8 +143,9 @@ impl Flow<'_> {
         self.scope.levels.pop();
         // RETURNING is the first clause.
         let parts = Vec::from_iter(clauses(query).map(|clause| self.query(clause)));
-        let own = || query.targets.iter().zip(taints).filter(|(target, _)| !target.junk).map(|(_, own)| own).collect();
-        parts.into_iter().next().unwrap_or_else(own)
+        let own_taints =
+            || query.targets.iter().zip(taints).filter(|(target, _)| !target.junk).map(|(_, taint)| taint).collect();
+        parts.into_iter().next().unwrap_or_else(own_taints)
     }
 
     /// Brings the query's relations into scope. Each input of a set operation stands for the operation's result.
@@ -157,9 +160,9 @@ impl Flow<'_> {
             }
             let Some(op) = &query.set_op else { return };
             // A recursive query is visited again until the taint reaches no further column.
-            let known = op.work.map(|work| self.scope.work_tables.entry(work).or_default());
-            match known.filter(|known| union(known, &merged) != **known) {
-                Some(known) => *known = union(known, &merged),
+            let work_taints = op.work.map(|work| self.scope.work_tables.entry(work).or_default());
+            match work_taints.filter(|work_taints| union(work_taints, &merged) != **work_taints) {
+                Some(work_taints) => *work_taints = union(work_taints, &merged),
                 None => return self.level().iter_mut().for_each(|(columns, _)| columns.clone_from(&merged)),
             }
             self.level().clear();
@@ -253,7 +256,7 @@ impl Flow<'_> {
     /// function. If the body cannot be analysed, the result is tainted like the arguments.
     fn sql_function(&mut self, call: &Func) -> Option<Taints> {
         let runtime = self.runtime;
-        let function = runtime.names()?.catalog().function(call.oid).filter(|own| own.lang == oids::SQL)?;
+        let function = runtime.names()?.catalog().function(call.oid).filter(|candidate| candidate.lang == oids::SQL)?;
         let arguments = rupg_analyze::expand_arguments(call).ok()?;
         let taints = Vec::from_iter(arguments.iter().map(|argument| self.expr(argument)));
         let (key, mut result) = ((call.oid, taints.clone()), vec![taints.contains(&true)]);

@@ -172,15 +172,15 @@ impl AnalyzerCatalog {
     /// Returns a copy of this catalog as it was at the first call of this method. The keys and defaults of tables that
     /// are added later are analysed against this copy, which avoids cloning the catalog for each table.
     pub(crate) fn before_tables(&mut self) -> Arc<AnalyzerCatalog> {
-        let known = self.before_tables.clone().unwrap_or_else(|| Arc::new(self.clone()));
-        Arc::clone(self.before_tables.insert(known))
+        let base = self.before_tables.clone().unwrap_or_else(|| Arc::new(self.clone()));
+        Arc::clone(self.before_tables.insert(base))
     }
 
     /// Makes the analyser ignore each type or function for which `is_hidden` is true, until the next
     /// [`AnalyzerCatalog::set_catalog`].
     pub(crate) fn hide_until_changed(&mut self, is_hidden: impl Fn(&SessionType) -> bool) {
         let mut types = session_types::of(self, false);
-        types.retain(|known| !is_hidden(known));
+        types.retain(|entry| !is_hidden(entry));
         self.types = type_list(types).into();
     }
 
@@ -193,10 +193,11 @@ impl AnalyzerCatalog {
     /// Returns a copy of this catalog that does not register the row types of its tables, or `None` if it
     /// has no table, or uses a row type in its own definitions.
     pub(crate) fn without_row_types(&self) -> Option<AnalyzerCatalog> {
-        let is_of_table = |known: &SessionType| matches!(known, SessionType::Row(row) if id_of(row.relation).is_some());
+        let is_of_table =
+            |session_type: &SessionType| matches!(session_type, SessionType::Row(row) if id_of(row.relation).is_some());
         let types = self.types_without_rows.get_or_init(|| {
             let can_omit = self.types().iter().any(is_of_table) && !session_types::has_hidden_row_type(&self.catalog);
-            can_omit.then(|| self.types().iter().filter(|known| !is_of_table(known)).cloned().collect())
+            can_omit.then(|| self.types().iter().filter(|entry| !is_of_table(entry)).cloned().collect())
         });
         Some(AnalyzerCatalog { types: types.clone()?.into(), ..self.clone() })
     }
@@ -215,7 +216,7 @@ impl AnalyzerCatalog {
 
     /// Returns the ROWS estimate of a user-defined set-returning function.
     pub fn function_rows(&self, function: u32) -> Option<f64> {
-        self.catalog.function(function).map(|known| f64::from(known.rows))
+        self.catalog.function(function).map(|function| f64::from(function.rows))
     }
 
     /// Returns the ids of the user-defined functions, types, views and schemas.
@@ -250,7 +251,7 @@ impl AnalyzerCatalog {
             _ if schema == "public" => Ok(PUBLIC),
             _ if schema == "pg_catalog" => Ok(crate::oids::PG_CATALOG),
             _ if schema == "pg_toast" => Ok(rupg_catalog::PG_TOAST_NAMESPACE),
-            Some(known) => Ok(known.oid),
+            Some(known_schema) => Ok(known_schema.oid),
             None => self.create_schema(schema),
         }
     }
@@ -315,7 +316,7 @@ impl AnalyzerCatalog {
     /// Makes a sequence owned by a table's column, given by its 1-based position.
     pub fn own_sequence(&mut self, (schema, name): (&str, &str), table: u32, column: i16) -> Result<()> {
         let namespace = self.namespace(schema)?;
-        let Some(sequence) = self.catalog.relation_by_name(namespace, name).map(|known| known.oid) else {
+        let Some(sequence) = self.catalog.relation_by_name(namespace, name).map(|relation| relation.oid) else {
             return Ok(());
         };
         self.catalog_mut().set_sequence_owner(sequence, oid_of(table), column);

@@ -51,8 +51,8 @@ pub(crate) fn undefined(name: &[String]) -> Error {
 }
 
 /// Returns the error 42804 for a COLLATE clause on a value of this type.
-pub(crate) fn not_collatable(of: u32) -> Error {
-    Error::new(SqlState::DATATYPE_MISMATCH, format!("collations are not supported by type {}", types::name(of)))
+pub(crate) fn not_collatable(type_oid: u32) -> Error {
+    Error::new(SqlState::DATATYPE_MISMATCH, format!("collations are not supported by type {}", types::name(type_oid)))
 }
 
 impl AnalyzerCatalog {
@@ -84,24 +84,26 @@ impl AnalyzerCatalog {
     pub fn collation(&self, oid: u32) -> Option<Collation> {
         match oid {
             collation::DEFAULT => Some(self.collations.default),
-            _ if object_of(oid).is_some() => self.collations.objects.get(&oid).map(|own| own.collation),
+            _ if object_of(oid).is_some() => self.collations.objects.get(&oid).map(|object| object.collation),
             _ => Collation::new(oid, self.collation_definition(oid)?).ok(),
         }
     }
 
     /// Returns the definition of a collation other than "default".
     pub fn collation_definition(&self, oid: u32) -> Option<&CollationDefinition> {
-        let own = self.collations.objects.get(&oid).map(|own| &own.definition);
-        own.or_else(|| predefined().iter().find(|own| own.oid == oid).map(|own| &own.definition))
+        let definition = self.collations.objects.get(&oid).map(|object| &object.definition);
+        definition.or_else(|| predefined().iter().find(|builtin| builtin.oid == oid).map(|builtin| &builtin.definition))
     }
 
     /// Resolves the dotted name of a collation under the search path `schemas`. Fails with 42704 if there is none.
     pub fn find_collation(&self, parts: &[String], schemas: &[String]) -> Result<Collation> {
         let within = |schema: &str, name: &str| match schema {
             "pg_catalog" if name == "default" => Some(collation::DEFAULT),
-            "pg_catalog" if let Some(known) = predefined().iter().find(|own| own.name == name) => Some(known.oid),
-            _ => self.collations.objects.iter().find_map(|(oid, own)| {
-                let is_named = own.schema == schema && own.name == name;
+            "pg_catalog" if let Some(builtin) = predefined().iter().find(|builtin| builtin.name == name) => {
+                Some(builtin.oid)
+            }
+            _ => self.collations.objects.iter().find_map(|(oid, object)| {
+                let is_named = object.schema == schema && object.name == name;
                 (is_named || object_of(*oid).is_some_and(|id| aliases::schema(id) == schema)).then_some(*oid)
             }),
         };
@@ -119,8 +121,9 @@ impl AnalyzerCatalog {
 
     /// Returns the name of a collation without its schema and without quotes.
     pub fn collation_name(&self, oid: u32) -> &str {
-        let own = self.collations.objects.get(&oid).map(|own| &own.name);
-        own.or_else(|| predefined().iter().find(|own| own.oid == oid).map(|own| &own.name)).map_or("default", |own| own)
+        let name = self.collations.objects.get(&oid).map(|object| &object.name);
+        name.or_else(|| predefined().iter().find(|builtin| builtin.oid == oid).map(|builtin| &builtin.name))
+            .map_or("default", |name| name)
     }
 
     /// Returns the name of a collation as SQL, with its schema unless the search path `schemas` finds it.
@@ -128,7 +131,7 @@ impl AnalyzerCatalog {
         let name = self.collation_name(oid);
         match self.find_collation(&[name.to_owned()], schemas) {
             Ok(found) if found.oid == oid => quoted(name),
-            _ => qualified(self.collations.objects.get(&oid).map_or("pg_catalog", |own| &own.schema), name),
+            _ => qualified(self.collations.objects.get(&oid).map_or("pg_catalog", |object| &object.schema), name),
         }
     }
 
@@ -160,14 +163,14 @@ impl AnalyzerCatalog {
 
     /// Returns the collation that values of a type have unless something else decides, or `None` if the type has no
     /// collation (`pg_type.typcollation`).
-    pub fn type_collation(&self, of: u32) -> Option<Collation> {
-        let row = types::row(of).filter(|row| row.collation != 0)?;
-        if base_type::within(of).is_some_and(|(_, base)| !base.is_text) {
+    pub fn type_collation(&self, type_oid: u32) -> Option<Collation> {
+        let row = types::row(type_oid).filter(|row| row.collation != 0)?;
+        if base_type::within(type_oid).is_some_and(|(_, base)| !base.is_text) {
             return None;
         }
         let inner = [row.base, row.elem].into_iter().find(|inner| object_of(*inner).is_some());
-        match (self.collations.domains.get(&of), inner) {
-            (Some(own), _) => Some(*own),
+        match (self.collations.domains.get(&type_oid), inner) {
+            (Some(domain), _) => Some(*domain),
             (None, Some(inner)) => self.type_collation(inner),
             (None, None) if row.collation == collation::C => Some(Collation::BYTEWISE),
             (None, None) => self.collation(row.collation),
@@ -175,29 +178,30 @@ impl AnalyzerCatalog {
     }
 
     /// Like [`AnalyzerCatalog::type_collation`], for a domain that the rupg library may not know on this thread yet.
-    pub(crate) fn domain_collation(&self, mut of: u32) -> Option<Collation> {
-        while let Some(row) = self.catalog().type_by_oid(of) {
-            if let Some(own) = self.collations.domains.get(&of) {
-                return Some(*own);
+    pub(crate) fn domain_collation(&self, mut type_oid: u32) -> Option<Collation> {
+        while let Some(row) = self.catalog().type_by_oid(type_oid) {
+            if let Some(collation) = self.collations.domains.get(&type_oid) {
+                return Some(*collation);
             }
-            of = row.domain.as_ref().map_or(row.element, |domain| domain.base);
+            type_oid = row.domain.as_ref().map_or(row.element, |domain| domain.base);
         }
-        self.type_collation(of)
+        self.type_collation(type_oid)
     }
 
     /// Returns the collation of VALUE in the CHECK constraints of a domain. As in PostgreSQL, it is that of the base
     /// type, whatever the domain's COLLATE clause says.
     pub(crate) fn checked_value_collation(&self, domain: u32) -> Option<Collation> {
-        let own = self.catalog().type_by_oid(domain).and_then(|row| row.domain.as_ref());
-        self.domain_collation(own.map_or(domain, |own| own.base))
+        let domain_row = self.catalog().type_by_oid(domain).and_then(|row| row.domain.as_ref());
+        self.domain_collation(domain_row.map_or(domain, |domain_row| domain_row.base))
     }
 
     /// Returns the collation of the column of type `of` at the 0-based position `at` of a table or composite type.
-    pub(crate) fn column_collation(&self, (relation, at): (u32, usize), of: u32) -> Option<Collation> {
-        let of_type = self.type_collation(of)?;
+    pub(crate) fn column_collation(&self, (relation, at): (u32, usize), type_oid: u32) -> Option<Collation> {
+        let of_type = self.type_collation(type_oid)?;
         let declared = || {
-            let attribute = self.catalog().relation(relation)?.columns.iter().filter(|own| !own.dropped).nth(at)?;
-            let is_declared = object_of(relation).is_some() && attribute.collation != types::row(of)?.collation;
+            let attribute =
+                self.catalog().relation(relation)?.columns.iter().filter(|column| !column.dropped).nth(at)?;
+            let is_declared = object_of(relation).is_some() && attribute.collation != types::row(type_oid)?.collation;
             self.collation(attribute.collation).filter(|_| is_declared)
         };
         // The texts of system tables have the collation "C".

@@ -57,7 +57,7 @@ pub fn interval_seconds(text: &str) -> Option<i64> {
 /// Appends the text of a date, timestamp or timestamptz. Appends nothing for other values, or for times before 4714 BC.
 pub fn show(value: &Value, format: DateFormat, zone: &Zone, out: &mut String) {
     let mut text = Vec::with_capacity(32);
-    let shown = match value {
+    let result = match value {
         Value::Date(days) => {
             date_out(*days, format, &mut text);
             Ok(())
@@ -66,7 +66,7 @@ pub fn show(value: &Value, format: DateFormat, zone: &Zone, out: &mut String) {
         Value::TimestampTz(micros) => timestamptz_out(*micros, format, &*zone.0, &mut text),
         _ => Ok(()),
     };
-    debug_assert!(shown.is_ok());
+    debug_assert!(result.is_ok());
     out.push_str(&String::from_utf8_lossy(&text));
 }
 

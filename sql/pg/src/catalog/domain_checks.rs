@@ -13,8 +13,8 @@ use crate::AnalyzerCatalog;
 pub(crate) static REPLACE_CALLS: OnceLock<fn(&mut Expr, u32, &AnalyzerCatalog)> = OnceLock::new();
 
 /// Rewrites a domain's checks to call FlareDB's replacement functions.
-pub(crate) fn use_overrides(known: &mut SessionType, names: &AnalyzerCatalog) {
-    let (SessionType::Domain(domain), Some(replace_calls)) = (known, REPLACE_CALLS.get()) else { return };
+pub(crate) fn use_overrides(session_type: &mut SessionType, names: &AnalyzerCatalog) {
+    let (SessionType::Domain(domain), Some(replace_calls)) = (session_type, REPLACE_CALLS.get()) else { return };
     for (_, stored) in &mut domain.checks {
         // Skip a check that cannot be deserialized; the rupg library reports the error when it evaluates the check.
         let Ok(mut check) = node::read(stored) else { continue };

@@ -75,7 +75,7 @@ pub fn named(text: &str) -> Option<&'static str> {
     if name == "simple" {
         return Some(SIMPLE_NAME);
     }
-    let at = LANGUAGES.iter().position(|(known, _)| *known == name)?;
+    let at = LANGUAGES.iter().position(|(candidate, _)| *candidate == name)?;
     KEPT_NAMES.get(at).map(String::as_str)
 }
 
@@ -134,7 +134,7 @@ fn add_language(catalog: &mut Catalog, template: u32, (language, has_stop_words)
     let stems = catalog.create_ts_dictionary(TsDictionary { oid: 0, name, namespace, owner, template, options })?;
     let name = (*language).to_owned();
     let config = catalog.create_ts_config(TsConfig { oid: 0, name, namespace, owner, parser: PARSER }, &[])?;
-    let english = catalog.ts_dictionary_by_name(PG_CATALOG, "english_stem").map_or(stems, |known| known.oid);
+    let english = catalog.ts_dictionary_by_name(PG_CATALOG, "english_stem").map_or(stems, |dictionary| dictionary.oid);
     let ascii = if BESIDE_ENGLISH.contains(language) { english } else { stems };
     for (tokens, dictionary) in [(&KEPT[..], SIMPLE), (&ASCII_WORDS, ascii), (&WORDS, stems)] {
         catalog.add_ts_mapping(config, tokens, &[dictionary], false);

@@ -11,7 +11,7 @@ use crate::{
 
 /// Converts a catalog's user-defined types, functions and operators to the rupg library's `SessionType` entries. SQL
 /// and C functions are presented as PL/pgSQL, so that rupg calls back into FlareDB to run them, unless `shown` is set.
-pub(crate) fn of(names: &crate::AnalyzerCatalog, shown: bool) -> Vec<SessionType> {
+pub(crate) fn of(names: &crate::AnalyzerCatalog, is_shown: bool) -> Vec<SessionType> {
     let catalog: &Catalog = names.catalog();
     let user = |oid: u32| oid >= FIRST_NORMAL_OID;
     let mut all: Vec<SessionType> =
@@ -24,7 +24,7 @@ pub(crate) fn of(names: &crate::AnalyzerCatalog, shown: bool) -> Vec<SessionType
         .map(|row| row.object.oid)
         .collect();
     let functions = catalog.functions().filter(|function| user(function.oid) && !made_with.contains(&function.oid));
-    all.extend(functions.map(|row| SessionType::Function(function(catalog, row, shown))));
+    all.extend(functions.map(|row| SessionType::Function(function(catalog, row, is_shown))));
     all.extend(catalog.operators().map(operator));
     all.extend(catalog.aggregates().map(|row| {
         SessionType::Aggregate(builtin::SessionAggregate {
@@ -40,8 +40,8 @@ pub(crate) fn of(names: &crate::AnalyzerCatalog, shown: bool) -> Vec<SessionType
         })
     }));
     base_type::catalog::complete(&mut all, catalog);
-    all.iter_mut().for_each(|known| domain_checks::use_overrides(known, names));
-    add_aliases(&mut all, catalog, shown);
+    all.iter_mut().for_each(|session_type| domain_checks::use_overrides(session_type, names));
+    add_aliases(&mut all, catalog, is_shown);
     all
 }
 
@@ -60,12 +60,12 @@ pub(super) fn has_hidden_row_type(catalog: &Catalog) -> bool {
 
 /// Lists each user-defined function and operator a second time, in its [synthetic schema](aliases) `pg_object_<id>`, so
 /// that stored SQL can refer to it by id. A lookup by oid still finds the entry in the real schema.
-fn add_aliases(all: &mut Vec<SessionType>, catalog: &Catalog, shown: bool) {
+fn add_aliases(all: &mut Vec<SessionType>, catalog: &Catalog, is_shown: bool) {
     let alias = |oid: u32, real: u32| {
         Some(catalog.schema(aliases::namespace(object_of(oid)?))?.oid).filter(|alias| *alias != real)
     };
-    let operators = Vec::from_iter(all.iter().filter_map(|known| {
-        let SessionType::Operator(row) = known else { return None };
+    let operators = Vec::from_iter(all.iter().filter_map(|session_type| {
+        let SessionType::Operator(row) = session_type else { return None };
         // The comparison operators of a type like `citext` reuse built-in oids, so they have no object id. Put them in
         // the `pg_object_<id>` schema of their left operand's type.
         let namespace = alias(if row.oid < FIRST_NORMAL_OID { row.left } else { row.oid }, row.namespace)?;
@@ -74,11 +74,11 @@ fn add_aliases(all: &mut Vec<SessionType>, catalog: &Catalog, shown: bool) {
     all.extend(operators);
     all.extend(catalog.functions().filter_map(|row| {
         let namespace = alias(row.oid, row.namespace)?;
-        Some(SessionType::Function(builtin::SessionFunction { namespace, ..function(catalog, row, shown) }))
+        Some(SessionType::Function(builtin::SessionFunction { namespace, ..function(catalog, row, is_shown) }))
     }));
 }
 
-fn function(catalog: &Catalog, function: &Function, shown: bool) -> builtin::SessionFunction {
+fn function(catalog: &Catalog, function: &Function, is_shown: bool) -> builtin::SessionFunction {
     let Function {
         oid, namespace, lang, strict, retset, volatile, cost, leakproof, kind, rettype, nargdefaults, ..
     } = *function;
@@ -88,7 +88,7 @@ fn function(catalog: &Catalog, function: &Function, shown: bool) -> builtin::Ses
         namespace,
         // Present SQL functions and C functions (those of extensions) as PL/pgSQL, so that the rupg library calls back
         // into FlareDB to run them. rupg's own execution would bypass FlareDB's replacement functions in `overrides`.
-        lang: if matches!(lang, SQL | C) && !shown { crate::oids::PLPGSQL } else { lang },
+        lang: if matches!(lang, SQL | C) && !is_shown { crate::oids::PLPGSQL } else { lang },
         strict,
         retset,
         volatile,
@@ -137,8 +137,8 @@ fn session_type(catalog: &Catalog, row: &Type) -> Option<SessionType> {
     if let Some(labels) = &row.labels {
         let labels = labels.iter().map(|label| (label.oid, label.label.clone())).collect();
         let uncommitted = Vec::new();
-        let made = builtin::SessionEnum { oid, name, array, array_name, namespace, labels, uncommitted };
-        return Some(SessionType::Enum(made));
+        let session_enum = builtin::SessionEnum { oid, name, array, array_name, namespace, labels, uncommitted };
+        return Some(SessionType::Enum(session_enum));
     }
     if let Some(RangePart::Range(range)) = &row.range {
         let multirange = catalog.type_by_oid(range.multirange)?;

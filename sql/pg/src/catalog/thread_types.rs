@@ -56,7 +56,7 @@ fn address(list: &TypeList) -> usize {
 
 /// Returns true if `list` is currently registered in the rupg library's thread-local list of types and functions.
 pub(crate) fn has(list: &TypeList) -> bool {
-    INSTALLED.with_borrow(|lists| lists.iter().any(|known| Arc::ptr_eq(known, list)))
+    INSTALLED.with_borrow(|lists| lists.iter().any(|candidate| Arc::ptr_eq(candidate, list)))
 }
 
 /// Makes `list` the only user-defined types and functions that the rupg library knows on this thread.
@@ -141,18 +141,18 @@ mod tests {
 
     #[test]
     fn a_running_statement_keeps_its_types_unless_they_are_contradicted() {
-        let known = || [20_000, 30_000].map(|oid| builtin::type_by_oid(oid).map_or("", |row| row.name));
+        let type_names = || [20_000, 30_000].map(|oid| builtin::type_by_oid(oid).map_or("", |row| row.name));
         let (a, b, renamed) = (row_type(20_000, "a"), row_type(30_000, "b"), row_type(20_000, "c"));
         include(&a);
         include(&b);
-        assert_eq!(known(), ["", "b"]);
+        assert_eq!(type_names(), ["", "b"]);
         let _statement = RetainTypesGuard::new();
         include(&a);
-        assert_eq!(known(), ["a", "b"]);
+        assert_eq!(type_names(), ["a", "b"]);
         restoring(|| {
             include(&renamed);
-            assert_eq!(known(), ["c", ""]);
+            assert_eq!(type_names(), ["c", ""]);
         });
-        assert_eq!(known(), ["a", ""]);
+        assert_eq!(type_names(), ["a", ""]);
     }
 }

@@ -87,11 +87,11 @@ impl AnalyzerCatalog {
 }
 
 /// The oid and the name of a type; `None` for a function or an operator.
-fn identity(known: &SessionType) -> Option<(u32, &str)> {
-    match known {
+fn identity(session_type: &SessionType) -> Option<(u32, &str)> {
+    match session_type {
         SessionType::Domain(domain) => Some((domain.rows.oid, domain.rows.name.as_str())),
         SessionType::Row(row) => Some((row.oid, row.name.as_str())),
-        SessionType::Enum(made) => Some((made.oid, made.name.as_str())),
+        SessionType::Enum(enum_type) => Some((enum_type.oid, enum_type.name.as_str())),
         SessionType::Range(range) => Some((range.oid, range.name.as_str())),
         _ => None,
     }
@@ -100,8 +100,9 @@ fn identity(known: &SessionType) -> Option<(u32, &str)> {
 impl TypeSet {
     /// Collects the user-defined types of the catalog `names` into a new set. `database` is the id of their database.
     pub fn new(database: u32, names: AnalyzerCatalog) -> Self {
-        let is_type =
-            |known: &&SessionType| identity(known).is_some_and(|(oid, _)| oids::definer_of_type(oid).is_some());
+        let is_type = |session_type: &&SessionType| {
+            identity(session_type).is_some_and(|(oid, _)| oids::definer_of_type(oid).is_some())
+        };
         let types = TypeList::from_iter(names.types().iter().filter(is_type).cloned());
         let oids = types.iter().filter_map(identity).map(|(oid, _)| oid).collect();
         TypeSet { id: GENERATION.fetch_add(2, Ordering::AcqRel) + 1, database, names: Arc::new(names), types, oids }
@@ -113,8 +114,8 @@ impl TypeSet {
     }
 
     /// Returns true if this set contains any version of the type `known`. Only the oids are compared.
-    fn contains(&self, known: &SessionType) -> bool {
-        identity(known).is_some_and(|(oid, _)| self.oids.contains(&oid))
+    fn contains(&self, session_type: &SessionType) -> bool {
+        identity(session_type).is_some_and(|(oid, _)| self.oids.contains(&oid))
     }
 
     /// Returns the `pg_type` rows that belong to object or table `id`, such as a type and its array type. Each comes
@@ -141,11 +142,12 @@ pub fn learn(set: &Arc<TypeSet>, lookup: SessionLookup) {
     // A dropped type stays in the registry until a new type in the same database takes its name, and no `TypeSet` that
     // is still in use contains the dropped type.
     let taken = BTreeSet::from_iter(set.types.iter().filter_map(identity).map(|(_, name)| name));
-    registry.types.retain(|(database, known)| {
-        let is_replaced = *database == set.database && identity(known).is_some_and(|(_, name)| taken.contains(name));
-        !set.contains(known) && (!is_replaced || live.iter().any(|other| other.contains(known)))
+    registry.types.retain(|(database, session_type)| {
+        let is_replaced =
+            *database == set.database && identity(session_type).is_some_and(|(_, name)| taken.contains(name));
+        !set.contains(session_type) && (!is_replaced || live.iter().any(|other| other.contains(session_type)))
     });
-    registry.types.extend(set.types.iter().map(|known| (set.database, known.clone())));
+    registry.types.extend(set.types.iter().map(|entry| (set.database, entry.clone())));
     registry.sets = live.iter().map(Arc::downgrade).collect();
     GENERATION.fetch_add(2, Ordering::Release);
 }
@@ -197,15 +199,18 @@ pub fn generation() -> u64 {
 /// Returns all known user-defined types: first those of `set`, which belongs to the current session, and then the other
 /// types in the process-wide registry.
 fn all_learned(set: Option<&TypeSet>) -> TypeList {
-    let wanted = (GENERATION.load(Ordering::Acquire), set.map_or(0, |set| set.id));
+    let cache_version = (GENERATION.load(Ordering::Acquire), set.map_or(0, |set| set.id));
     let collect = || {
         let registry = REGISTRY.read().unwrap_or_else(PoisonError::into_inner);
-        let others =
-            registry.types.iter().map(|(_, known)| known).filter(|known| set.is_none_or(|set| !set.contains(known)));
-        (wanted, set.iter().flat_map(|set| set.types.iter()).chain(others).cloned().collect())
+        let others = registry
+            .types
+            .iter()
+            .map(|(_, session_type)| session_type)
+            .filter(|session_type| set.is_none_or(|set| !set.contains(session_type)));
+        (cache_version, set.iter().flat_map(|set| set.types.iter()).chain(others).cloned().collect())
     };
     ALL_LEARNED.with_borrow_mut(|last| {
-        last.take_if(|(version, _)| *version != wanted);
+        last.take_if(|(version, _)| *version != cache_version);
         Arc::clone(&last.get_or_insert_with(collect).1)
     })
 }
@@ -230,15 +235,16 @@ pub fn row_type_of(relation: u32, name: &str) -> Option<u32> {
 
 /// Registers with the rupg library, on this thread, the user-defined types that a value of type `of` may contain. If a
 /// statement is running, its types and functions stay registered.
-pub(crate) fn use_learned_for(of: u32) {
+pub(crate) fn use_learned_for(type_oid: u32) {
     use rupg_types::oid::{RECORD, RECORD_ARRAY, REGTYPE, REGTYPE_ARRAY};
-    if of < rupg_catalog::FIRST_NORMAL_OID && !matches!(of, RECORD | RECORD_ARRAY | REGTYPE | REGTYPE_ARRAY) {
+    if type_oid < rupg_catalog::FIRST_NORMAL_OID && !matches!(type_oid, RECORD | RECORD_ARRAY | REGTYPE | REGTYPE_ARRAY)
+    {
         return;
     }
     let set = session_set();
     if let Some(set) = set.as_ref().filter(|set| thread_types::is_retained() || thread_types::has(&set.types)) {
         thread_types::include(&set.types);
-        if object_of(of).is_none() || builtin::type_by_oid(of).is_some() {
+        if object_of(type_oid).is_none() || builtin::type_by_oid(type_oid).is_some() {
             return;
         }
     }
@@ -279,7 +285,7 @@ pub fn has_constraints(oid: u32) -> bool {
     use_learned_for(oid);
     let domain = |oid: u32| builtin::type_by_oid(oid).filter(|row| row.kind == b'd');
     let mut levels = std::iter::successors(domain(oid), |row| domain(row.base));
-    levels.any(|row| builtin::domain_by_oid(row.oid).is_some_and(|own| own.not_null || !own.checks.is_empty()))
+    levels.any(|row| builtin::domain_by_oid(row.oid).is_some_and(|domain| domain.not_null || !domain.checks.is_empty()))
 }
 
 /// True for an extension-defined type, and for a domain over such a type.

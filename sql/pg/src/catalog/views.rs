@@ -62,8 +62,8 @@ fn query_in(script: &'static str, name: &str) -> Option<&'static str> {
 fn view(relation: &SystemRelation) -> Option<View> {
     let is_standard = relation.schema == INFORMATION_SCHEMA_NAME;
     let script = if is_standard { rupg_pgcatalog::information_schema() } else { rupg_pgcatalog::system_views() };
-    let own = query_in(include_str!("views.sql"), relation.name);
-    let mut query = own.or_else(|| query_in(script, relation.name)).filter(|_| relation.is_view)?.to_owned();
+    let own_query = query_in(include_str!("views.sql"), relation.name);
+    let mut query = own_query.or_else(|| query_in(script, relation.name)).filter(|_| relation.is_view)?.to_owned();
     for (original, meant) in DOMAINS.iter().chain(&CALLS).filter(|_| is_standard) {
         query = query.replace(original, meant);
     }
@@ -74,32 +74,33 @@ fn view(relation: &SystemRelation) -> Option<View> {
     each_node(&mut node, &mut |node| match node {
         Node::RangeVar(range) => {
             let of = |schema| relations::place(schema, range.relname.as_deref().unwrap_or_default());
-            let known = of(INFORMATION_SCHEMA_NAME).filter(|_| is_standard).or_else(|| of(relations::PG_CATALOG));
+            let library_query =
+                of(INFORMATION_SCHEMA_NAME).filter(|_| is_standard).or_else(|| of(relations::PG_CATALOG));
             // The view's query is from a later PostgreSQL version. It cannot be used as is if it reads a relation that
             // version 15 lacks.
-            is_apart |= known.is_none();
-            names.extend(known);
+            is_apart |= library_query.is_none();
+            names.extend(library_query);
         }
         Node::RangeFunction(_) => is_apart = true,
         _ => {}
     });
-    if is_apart && !is_standard && own.is_none() {
+    if is_apart && !is_standard && own_query.is_none() {
         return None;
     }
     names.sort_unstable();
     names.dedup();
     let (name, gives) = (relation.name, columns(&node));
-    let wanted = relation.columns.iter().map(|(column, _)| *column);
-    if gives.as_ref().is_some_and(|gives| gives.iter().map(String::as_str).eq(wanted.clone())) {
+    let column_names = relation.columns.iter().map(|(column, _)| *column);
+    if gives.as_ref().is_some_and(|gives| gives.iter().map(String::as_str).eq(column_names.clone())) {
         return Some(View { text: format!("CREATE VIEW {name} AS {query}"), names });
     }
     // The view's query comes from a later PostgreSQL version, so wrap it in a SELECT of only the columns of version 15.
     let column = |column: &str| match (name, column) == GONE {
         true => Some(format!("NULL::varchar AS {column}")),
-        false if gives.as_ref().is_some_and(|gives| !gives.iter().any(|given| given == column)) => None,
+        false if gives.as_ref().is_some_and(|gives| !gives.iter().any(|candidate| candidate == column)) => None,
         false => Some(format!("\"{column}\"")),
     };
-    let columns = wanted.map(column).collect::<Option<Vec<String>>>()?.join(", ");
+    let columns = column_names.map(column).collect::<Option<Vec<String>>>()?.join(", ");
     Some(View { text: format!("CREATE VIEW {name} AS SELECT {columns} FROM ({query}) AS {name}"), names })
 }
 

@@ -8,11 +8,11 @@ use crate::parse::parsed::not_yet;
 impl Collator {
     /// Returns true for a collator of ICU, as opposed to one of a locale of the C library.
     pub(crate) fn is_icu(self) -> bool {
-        self.definition().is_some_and(|own| own.provider == LocaleProvider::Icu)
+        self.definition().is_some_and(|definition| definition.provider == LocaleProvider::Icu)
     }
 
     fn language(self) -> &'static str {
-        self.definition().map_or("", |own| own.language())
+        self.definition().map_or("", |definition| definition.language())
     }
 
     /// Returns true for the languages in which the capital of `i` is `İ`.
@@ -48,7 +48,11 @@ impl Collator {
         self.check_cases(text, true)?;
         let text: &str = if self.is_turkic() { &text.replace('i', "İ") } else { text };
         let one = |letter: char| Some(letter.to_uppercase()).filter(|all| all.len() == 1)?.next();
-        Ok(if self.is_icu() { text.to_uppercase() } else { text.chars().map(|own| one(own).unwrap_or(own)).collect() })
+        Ok(if self.is_icu() {
+            text.to_uppercase()
+        } else {
+            text.chars().map(|character| one(character).unwrap_or(character)).collect()
+        })
     }
 
     /// Implements `initcap`. For ICU, a word goes on across an underscore, and across an apostrophe or a period between
@@ -56,8 +60,9 @@ impl Collator {
     pub(crate) fn capitalized(self, text: &str) -> Result<String> {
         let (letters, mut result, mut at) = (Vec::from_iter(text.chars()), String::new(), 0);
         let continues = |at: usize| {
-            let is_between =
-                |test: fn(char) -> bool| test(letters[at - 1]) && letters.get(at + 1).is_some_and(|own| test(*own));
+            let is_between = |test: fn(char) -> bool| {
+                test(letters[at - 1]) && letters.get(at + 1).is_some_and(|letter| test(*letter))
+            };
             match letters[at] {
                 '_' | '\u{300}'..='\u{36f}' => self.is_icu(),
                 '\'' | '’' | '.' => {

@@ -58,9 +58,10 @@ impl Collator {
     /// Returns the collator of a definition that is not bytewise. Fails with 22023 for an invalid locale, with
     /// 0A000 for an unsupported option, and with 54000 if the process has too many collators.
     pub fn new(definition: &CollationDefinition) -> Result<Self> {
-        let is_it = |rules: &CollatorRules| matches!(rules, CollatorRules::Locale(known, _) if known == definition);
+        let is_it =
+            |rules: &CollatorRules| matches!(rules, CollatorRules::Locale(known_rules, _) if known_rules == definition);
         match Self::find(is_it) {
-            Some(known) => Ok(known),
+            Some(collator) => Ok(collator),
             None if Self::by_id(MAX_COLLATORS as u32).is_some() => {
                 Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many different collations are in use"))
             }
@@ -78,7 +79,8 @@ impl Collator {
     /// Returns the collator of rows whose fields have these collators, or `None` if no field has one.
     pub(crate) fn of_fields(fields: &[Option<Collator>]) -> Option<Self> {
         fields.iter().flatten().next()?;
-        let is_it = |rules: &CollatorRules| matches!(rules, CollatorRules::Fields(known) if known == fields);
+        let is_it =
+            |rules: &CollatorRules| matches!(rules, CollatorRules::Fields(stored_fields) if stored_fields == fields);
         Some(Self::find(is_it).unwrap_or_else(|| Self::add(is_it, CollatorRules::Fields(fields.to_vec()))))
     }
 
@@ -90,8 +92,8 @@ impl Collator {
     /// Registers a collator, unless another thread has just done so.
     fn add(is_it: impl Fn(&CollatorRules) -> bool, rules: CollatorRules) -> Self {
         let mut all = COLLATORS.write().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = all.iter().copied().find(|entry| is_it(&entry.rules)) {
-            return Collator(known);
+        if let Some(collator) = all.iter().copied().find(|entry| is_it(&entry.rules)) {
+            return Collator(collator);
         }
         let entry: &'static CollatorEntry = Box::leak(Box::new(CollatorEntry { id: all.len() as u32, rules }));
         all.push(entry);
@@ -246,7 +248,7 @@ mod tests {
     #[test]
     fn both_spellings_of_an_option_have_the_same_effect() {
         let [short, long] =
-            ["und-u-ks-level2", "@colStrength=secondary"].map(|own| format!("icu:nondeterministic:{own}"));
+            ["und-u-ks-level2", "@colStrength=secondary"].map(|locale| format!("icu:nondeterministic:{locale}"));
         assert_eq!(hex(&short, "Abc"), hex(&long, "aBC"));
         assert_ne!(hex(&short, "abc"), hex(&short, "äbc"));
     }

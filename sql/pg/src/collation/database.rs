@@ -55,7 +55,7 @@ impl DatabaseLocale {
             let invalid = |_| Error::new(SqlState::WRONG_OBJECT_TYPE, format!("invalid locale name: \"{name}\""));
             let collation =
                 Collation::new(DEFAULT, &CollationDefinition::new(LocaleProvider::Libc, name)).map_err(invalid)?;
-            Ok::<_, Error>(collation.collator.is_some_and(|own| own.is_turkic()))
+            Ok::<_, Error>(collation.collator.is_some_and(|collator| collator.is_turkic()))
         };
         if is_turkic(&self.collate)? != is_turkic(&self.ctype)? && self.icu.is_none() {
             return Err(not_yet("a Turkic locale for only one of LC_COLLATE and LC_CTYPE"));

@@ -33,7 +33,7 @@ impl LetterRules {
 
     /// Returns the rules by which `lower` works under a collation.
     pub(crate) fn of_collation(collation: Collation) -> Self {
-        match collation.collator.is_some_and(|own| own.is_turkic()) {
+        match collation.collator.is_some_and(|collator| collator.is_turkic()) {
             _ if collation.is_ascii => LetterRules::Ascii,
             true => LetterRules::Turkic,
             false => LetterRules::Unicode,
@@ -45,7 +45,7 @@ impl LetterRules {
         let name = session.setting(Self::SETTING);
         [LetterRules::Ascii, LetterRules::Turkic]
             .into_iter()
-            .find(|own| own.name() == name.as_deref())
+            .find(|candidate| candidate.name() == name.as_deref())
             .unwrap_or_default()
     }
 

@@ -65,7 +65,9 @@ impl LocaleProvider {
 
     /// Looks up a provider by name, in any case.
     pub fn named(name: &str) -> Option<LocaleProvider> {
-        [LocaleProvider::Libc, LocaleProvider::Icu].into_iter().find(|known| known.name().eq_ignore_ascii_case(name))
+        [LocaleProvider::Libc, LocaleProvider::Icu]
+            .into_iter()
+            .find(|candidate| candidate.name().eq_ignore_ascii_case(name))
     }
 }
 
@@ -157,7 +159,7 @@ impl CollationDefinition {
         let (language, region) = name.split_once('_')?;
         let is_known = is_language(language)
             && region.len() == 2
-            && ["utf8", "utf-8"].iter().any(|known| known.eq_ignore_ascii_case(encoding));
+            && ["utf8", "utf-8"].iter().any(|candidate| candidate.eq_ignore_ascii_case(encoding));
         is_known.then(|| format!("{language}-{region}"))
     }
 

@@ -108,16 +108,16 @@ impl Collation {
 
 impl Collator {
     /// Builds a call of one of FlareDB's functions that take a collator as their last argument.
-    pub(crate) fn call(self, function: u32, mut args: Vec<Expr>, gives: u32) -> Expr {
+    pub(crate) fn call(self, function: u32, mut args: Vec<Expr>, result_type: u32) -> Expr {
         args.push(self.argument());
         let call = Func { oid: OWN_FUNCTIONS + function, args, form: FuncForm::Call, variadic: false, retset: false };
-        Expr::new(ExprKind::Func(call), gives)
+        Expr::new(ExprKind::Func(call), result_type)
     }
 
     /// Builds the expression that replaces each text in the value of `operand` with its [`Collator::key`].
     pub fn key_of(self, operand: Expr) -> Expr {
-        let gives = key_type(operand.ty);
-        self.call(KEY_FUNCTION, vec![operand], gives)
+        let result_type = key_type(operand.ty);
+        self.call(KEY_FUNCTION, vec![operand], result_type)
     }
 
     /// If `expr` was built by [`Collator::key_of`], returns the operand and the collator.
@@ -133,8 +133,8 @@ impl Collator {
         let [left, right] = &call.args[..] else { return None };
         let (_, collator) = Self::of_key(left).or_else(|| Self::of_key(right))?;
         let text_of = |key: &Expr| match (Self::of_key(key), key.as_const()) {
-            (Some((text, own)), _) => {
-                (own == collator && matches!(text.ty, oid::TEXT | oid::VARCHAR)).then(|| text.clone())
+            (Some((text, key_collator)), _) => {
+                (key_collator == collator && matches!(text.ty, oid::TEXT | oid::VARCHAR)).then(|| text.clone())
             }
             (_, Some(Value::Bytea(key))) => {
                 let text = str::from_utf8(Collator::text_in(key)?).ok().filter(|text| collator.key(text) == *key)?;
@@ -188,7 +188,7 @@ pub fn without_key(expr: &Expr) -> &Expr {
 /// texts. Subqueries are not examined.
 pub fn merges_texts(query: &Query) -> bool {
     fn merges(items: &[SortGroup]) -> bool {
-        items.iter().filter_map(Collator::of_item).any(|own| !own.is_deterministic())
+        items.iter().filter_map(Collator::of_item).any(|collator| !collator.is_deterministic())
     }
     fn in_set(operation: &SetOp) -> bool {
         let is_in = |part: &SetTree| matches!(part, SetTree::Op(inner) if in_set(inner));

@@ -57,8 +57,8 @@ mod tests {
 
     #[test]
     fn all_have_collators_and_keep_their_oids() {
-        assert!(predefined().iter().all(|own| Collation::new(own.oid, &own.definition).is_ok()));
-        let oid = |name: &str| predefined().iter().find(|own| own.name == name).map(|own| own.oid);
+        assert!(predefined().iter().all(|builtin| Collation::new(builtin.oid, &builtin.definition).is_ok()));
+        let oid = |name: &str| predefined().iter().find(|builtin| builtin.name == name).map(|builtin| builtin.oid);
         assert_eq!(["ucs_basic", "und-x-icu", "de-x-icu"].map(oid), [12_340, 12_342, 12_355].map(Some));
     }
 }

@@ -145,28 +145,28 @@ fn unescaped(literal: &str) -> String {
 }
 
 /// Returns the base type of a type, or of its elements if it is an array.
-pub(crate) fn scalar_type(of: u32) -> u32 {
-    let base = types::base(of);
+pub(crate) fn scalar_type(type_oid: u32) -> u32 {
+    let base = types::base(type_oid);
     Some(types::element(base)).filter(|element| *element != 0).map_or(base, types::base)
 }
 
 /// Returns true for `record` and composite types.
-pub(crate) fn is_row(of: u32) -> bool {
-    let base = types::base(of);
+pub(crate) fn is_row(type_oid: u32) -> bool {
+    let base = types::base(type_oid);
     base == oid::RECORD || types::row(base).is_some_and(|row| row.kind == b'c')
 }
 
 /// Returns true if a field of this type, in a row of which nothing else is known, has the database's collation.
-fn follows_database(of: u32) -> bool {
-    let scalar = scalar_type(of);
+fn follows_database(type_oid: u32) -> bool {
+    let scalar = scalar_type(type_oid);
     matches!(scalar, oid::TEXT | oid::VARCHAR | oid::BPCHAR | oid::JSONB) || is_row(scalar)
 }
 
 /// Returns the type of the results of [`Collator::keyed`] for values of the type `of`.
-pub(crate) fn key_type(of: u32) -> u32 {
-    let scalar = scalar_type(of);
-    match (scalar != types::base(of), is_row(scalar)) {
-        _ if scalar == oid::JSONB => types::base(of),
+pub(crate) fn key_type(type_oid: u32) -> u32 {
+    let scalar = scalar_type(type_oid);
+    match (scalar != types::base(type_oid), is_row(scalar)) {
+        _ if scalar == oid::JSONB => types::base(type_oid),
         (false, false) => oid::BYTEA,
         (false, true) => oid::RECORD,
         (true, false) => oid::BYTEA_ARRAY,

@@ -30,8 +30,8 @@ pub(crate) fn refusal(error: &Error) -> Option<Error> {
 }
 
 /// Returns the `anyarray` that holds an `array` of the type `of`.
-pub(crate) fn wrap(of: u32, array: Value) -> Value {
-    Value::Record(Box::new(Record::new(vec![of], vec![array])))
+pub(crate) fn wrap(type_oid: u32, array: Value) -> Value {
+    Value::Record(Box::new(Record::new(vec![type_oid], vec![array])))
 }
 
 /// Returns the `anyarray` whose elements have these texts and these JSON forms.
@@ -40,9 +40,9 @@ pub(crate) fn wrap_forms(texts: Value, documents: Value) -> Value {
 }
 
 /// Returns whether a value of the type `of` is or contains a result of [`wrap_forms`].
-fn has_forms(of: u32, value: &Value) -> bool {
+fn has_forms(type_oid: u32, value: &Value) -> bool {
     match value {
-        Value::Record(row) if of == oid::ANYARRAY => row.values.len() > 1,
+        Value::Record(row) if type_oid == oid::ANYARRAY => row.values.len() > 1,
         Value::Record(row) => row.types.iter().zip(&row.values).any(|(of, field)| has_forms(*of, field)),
         Value::Array(array) => {
             let mut rows = array.values.iter().flatten().take_while(|item| matches!(item, Value::Record(_)));
@@ -52,9 +52,9 @@ fn has_forms(of: u32, value: &Value) -> bool {
     }
 }
 
-fn drop_texts(of: u32, value: &mut Value) {
+fn drop_texts(type_oid: u32, value: &mut Value) {
     match value {
-        Value::Record(row) if of == oid::ANYARRAY && row.values.len() > 1 => {
+        Value::Record(row) if type_oid == oid::ANYARRAY && row.values.len() > 1 => {
             row.types.remove(0);
             row.values.remove(0);
         }
@@ -65,10 +65,10 @@ fn drop_texts(of: u32, value: &mut Value) {
 }
 
 /// Returns a value in which each result of [`wrap_forms`] holds only its JSON forms.
-pub(crate) fn for_json(of: u32, value: &Value) -> Cow<'_, Value> {
+pub(crate) fn for_json(type_oid: u32, value: &Value) -> Cow<'_, Value> {
     let mut value = Cow::Borrowed(value);
-    if has_forms(of, &value) {
-        drop_texts(of, value.to_mut());
+    if has_forms(type_oid, &value) {
+        drop_texts(type_oid, value.to_mut());
     }
     value
 }
@@ -83,12 +83,12 @@ pub(crate) fn arguments_for<'a>(result: u32, types: &[u32], arguments: &'a [Valu
 }
 
 /// Returns the array in an `anyarray`, with its real type. Returns any other value as it is.
-pub(crate) fn unwrapped(of: u32, value: &Value) -> (u32, &Value) {
+pub(crate) fn unwrapped(type_oid: u32, value: &Value) -> (u32, &Value) {
     match value {
-        Value::Record(row) if of == oid::ANYARRAY => row.types.first().copied().zip(row.values.first()),
+        Value::Record(row) if type_oid == oid::ANYARRAY => row.types.first().copied().zip(row.values.first()),
         _ => None,
     }
-    .unwrap_or((of, value))
+    .unwrap_or((type_oid, value))
 }
 
 /// Returns whether a call names one of [`FUNCTIONS`].

@@ -21,20 +21,21 @@ use crate::parse::plpgsql::is_output;
 /// leaves untyped. Returns the resolved types, and `values` cast to them. Returns `None` for any other function.
 pub(crate) fn arguments(
     function: &Function,
-    given: &[u32],
+    actual_types: &[u32],
     values: &[Value],
     session: &(impl Env + Session),
 ) -> Result<Option<(Vec<u32>, Vec<Value>)>> {
-    if function.nargdefaults == 0 || !function.argtypes.iter().any(|of| types::is_polymorphic(*of)) {
+    if function.nargdefaults == 0 || !function.argtypes.iter().any(|type_oid| types::is_polymorphic(*type_oid)) {
         return Ok(None);
     }
     // FlareDB may have appended an extra argument that carries the collation, so split it off.
-    let (given, added) = given.split_at(function.argtypes.len().min(given.len()));
-    let given = Vec::from_iter(given.iter().map(|of| if types::is_polymorphic(*of) { oid::UNKNOWN } else { *of }));
+    let (actual_types, added) = actual_types.split_at(function.argtypes.len().min(actual_types.len()));
+    let actual_types =
+        Vec::from_iter(actual_types.iter().map(|of| if types::is_polymorphic(*of) { oid::UNKNOWN } else { *of }));
     let mut resolved = function.argtypes.clone();
-    resolve_polymorphic(&given, &mut resolved, oid::VOID)?;
+    resolve_polymorphic(&actual_types, &mut resolved, oid::VOID)?;
     let mut values = values.to_vec();
-    for ((value, from), to) in values.iter_mut().zip(given).zip(&mut resolved) {
+    for ((value, from), to) in values.iter_mut().zip(actual_types).zip(&mut resolved) {
         match &*value {
             _ if *to == oid::RECORD || types::is_polymorphic(*to) => *to = from,
             Value::Text(text) if from == oid::UNKNOWN => *value = session.input(*to, text, -1)?,
@@ -115,7 +116,7 @@ pub(crate) fn coerce_results(
         .filter_map(|value| if let Value::Record(row) = value { Some(&mut **row) } else { None })
         .collect();
     let names: Option<Arc<[String]>> =
-        (call.1 == oid::RECORD).then(|| fields.iter().map(|it| it.name.clone()).collect());
+        (call.1 == oid::RECORD).then(|| fields.iter().map(|field| field.name.clone()).collect());
     for alike in rows.chunk_by_mut(|a, b| a.types == b.types) {
         let returned = alike[0].types.clone();
         check_castable(&returned, &fields)?;

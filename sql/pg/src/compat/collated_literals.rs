@@ -48,17 +48,17 @@ fn literals(query: &Query) -> BTreeMap<usize, u32> {
 }
 
 /// Returns what to do for a literal of this type; `None` if it is a `text` anyway.
-fn literal_type(of: u32, env: &dyn Env) -> Option<LiteralType> {
-    let row = types::row(of).filter(|_| !matches!(of, oid::TEXT | oid::UNKNOWN))?;
-    if !types::collatable(of) || base_type::within(of).is_some_and(|(_, base)| !base.is_text) {
+fn literal_type(type_oid: u32, env: &dyn Env) -> Option<LiteralType> {
+    let row = types::row(type_oid).filter(|_| !matches!(type_oid, oid::TEXT | oid::UNKNOWN))?;
+    if !types::collatable(type_oid) || base_type::within(type_oid).is_some_and(|(_, base)| !base.is_text) {
         return Some(LiteralType::NotCollatable);
     }
-    let catalog = env.catalog().filter(|_| of >= rupg_catalog::FIRST_NORMAL_OID);
-    let Some((catalog, own)) = catalog.and_then(|catalog| Some((catalog, catalog.type_by_oid(of)?))) else {
+    let catalog = env.catalog().filter(|_| type_oid >= rupg_catalog::FIRST_NORMAL_OID);
+    let Some((catalog, type_row)) = catalog.and_then(|catalog| Some((catalog, catalog.type_by_oid(type_oid)?))) else {
         return Some(LiteralType::Collatable(qualified("pg_catalog", row.name)));
     };
-    let schema = catalog.schema(own.namespace).map_or("public", |schema| &schema.name);
-    Some(LiteralType::Collatable(qualified(schema, &own.name)))
+    let schema = catalog.schema(type_row.namespace).map_or("public", |schema| &schema.name);
+    Some(LiteralType::Collatable(qualified(schema, &type_row.name)))
 }
 
 /// Finds the types of the untyped operands of the COLLATE clauses in a query or a write. The result is empty if the

@@ -60,10 +60,10 @@ pub(crate) fn of_call(function: u32, arguments: &[Value]) -> Option<Vec<Field>> 
 /// Returns the position of the first field whose `returned` type differs from the `expected` one. `citext` and `text`
 /// count as equal, because the rupg library types some `citext` expressions as `text`.
 pub(crate) fn mismatch(returned: &[u32], expected: &[Field]) -> Option<usize> {
-    let plain = |of: u32| match base_type::within(of) {
-        Some((_, base)) if base.is_text && types::element(of) == 0 => oid::TEXT,
+    let plain = |type_oid: u32| match base_type::within(type_oid) {
+        Some((_, base)) if base.is_text && types::element(type_oid) == 0 => oid::TEXT,
         Some((_, base)) if base.is_text => oid::TEXT_ARRAY,
-        _ => of,
+        _ => type_oid,
     };
     returned.iter().zip(expected).position(|(of, field)| *of != field.oid && plain(*of) != plain(field.oid))
 }

@@ -35,8 +35,8 @@ const KERNELS: &[(u32, Kernel)] = &[
 
 /// Returns the kernel of a built-in function, or `None` if it has no native code.
 pub(crate) fn of(function: u32) -> Option<Kernel> {
-    let own = KERNELS.iter().find(|(oid, _)| *oid == function);
-    own.map(|(_, kernel)| *kernel).or_else(|| rupg_func::kernel(function))
+    let own_kernel = KERNELS.iter().find(|(oid, _)| *oid == function);
+    own_kernel.map(|(_, kernel)| *kernel).or_else(|| rupg_func::kernel(function))
 }
 
 /// Calls the rupg library's implementation of one of [`KERNELS`].

@@ -29,14 +29,15 @@ pub(crate) fn keep_in_set_operations(query: &mut Query) {
             for item in from {
                 let FromItem::Join(join) = item else { continue };
                 let is_plain = join.alias.is_none();
-                for merged in join.merged.iter_mut().filter(|own| is_plain && !own.strip_implicit().same(own)) {
-                    let kept = Expr::new(ExprKind::Coalesce(vec![merged.clone()]), merged.ty);
+                for merged in join.merged.iter_mut().filter(|merged| is_plain && !merged.strip_implicit().same(merged))
+                {
+                    let coalesce = Expr::new(ExprKind::Coalesce(vec![merged.clone()]), merged.ty);
                     let mut is_shown = false;
                     for target in targets.iter_mut().filter(|target| target.expr.same(merged)) {
-                        (target.expr, is_shown) = (kept.clone(), true);
+                        (target.expr, is_shown) = (coalesce.clone(), true);
                     }
                     if is_shown {
-                        *merged = kept;
+                        *merged = coalesce;
                     }
                 }
             }
@@ -51,7 +52,7 @@ fn has_computed_column(item: &FromItem) -> bool {
 
 /// Makes the names of the USING columns in the join `item` unique, by adding a numeric suffix to each name that is
 /// already in `taken`. `outer` maps old to new names for the enclosing joins.
-fn number(item: &mut FromItem, mut outer: BTreeMap<String, String>, taken: &mut BTreeSet<String>) {
+fn number(item: &mut FromItem, mut outer: BTreeMap<String, String>, taken_names: &mut BTreeSet<String>) {
     let FromItem::Join(join) = item else { return };
     if join.alias.is_some() {
         return;
@@ -59,9 +60,9 @@ fn number(item: &mut FromItem, mut outer: BTreeMap<String, String>, taken: &mut 
     for name in &mut join.using {
         let old = name.clone();
         let mut names = std::iter::once(old.clone()).chain((1..usize::MAX).map(|number| format!("{old}_{number}")));
-        let free = || names.find(|new| taken.insert(new.clone())).unwrap_or_default();
+        let free = || names.find(|new| taken_names.insert(new.clone())).unwrap_or_default();
         name.clone_from(outer.entry(old.clone()).or_insert_with(free));
     }
-    number(&mut join.left, outer.clone(), taken);
-    number(&mut join.right, outer, taken);
+    number(&mut join.left, outer.clone(), taken_names);
+    number(&mut join.right, outer, taken_names);
 }

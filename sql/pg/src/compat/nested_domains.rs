@@ -15,34 +15,36 @@ use rupg_types::{Range, Value};
 pub(crate) const CHECK_FUNCTION: u32 = 2290;
 
 /// Returns the types of a type's parts: the fields of a row, the elements of an array, or the bounds of a range.
-pub(crate) fn parts(of: u32, catalog: &Catalog) -> Vec<u32> {
-    let of = rupg_func::base_type(of);
-    let Some(row) = builtin::type_by_oid(of).filter(|_| of >= FIRST_NORMAL_OID) else { return Vec::new() };
+pub(crate) fn parts(type_oid: u32, catalog: &Catalog) -> Vec<u32> {
+    let base_oid = rupg_func::base_type(type_oid);
+    let Some(row) = builtin::type_by_oid(base_oid).filter(|_| base_oid >= FIRST_NORMAL_OID) else { return Vec::new() };
     match catalog.relation(row.relid) {
         Some(relation) => relation.columns.iter().filter(|column| !column.dropped).map(|column| column.ty).collect(),
         None if row.elem != 0 => vec![row.elem],
-        None => Vec::from_iter(builtin::range_subtype(builtin::multirange_range(of).unwrap_or(of))),
+        None => Vec::from_iter(builtin::range_subtype(builtin::multirange_range(base_oid).unwrap_or(base_oid))),
     }
 }
 
-pub(crate) fn has_constraints(of: u32, catalog: &Catalog) -> bool {
-    catalog.type_by_oid(of).and_then(|row| row.domain.as_ref()).is_some_and(|domain| {
-        domain.not_null || catalog.constraints_of_domain(of).next().is_some() || has_constraints(domain.base, catalog)
+pub(crate) fn has_constraints(type_oid: u32, catalog: &Catalog) -> bool {
+    catalog.type_by_oid(type_oid).and_then(|row| row.domain.as_ref()).is_some_and(|domain| {
+        domain.not_null
+            || catalog.constraints_of_domain(type_oid).next().is_some()
+            || has_constraints(domain.base, catalog)
     })
 }
 
-fn has_constrained_part(of: u32, catalog: &Catalog) -> bool {
-    of >= FIRST_NORMAL_OID
-        && parts(of, catalog)
+fn has_constrained_part(type_oid: u32, catalog: &Catalog) -> bool {
+    type_oid >= FIRST_NORMAL_OID
+        && parts(type_oid, catalog)
             .into_iter()
             .any(|part| has_constraints(part, catalog) || has_constrained_part(part, catalog))
 }
 
 /// Checks a value of type `of` and all its fields, elements and bounds against their domains' constraints. Returns the
 /// error (23502 or 23514) for the first violation.
-pub(crate) fn violation(of: u32, value: &Value, session: &dyn Session) -> Result<Option<Error>> {
-    if of < FIRST_NORMAL_OID {
-        return rupg_exec::input_failure(of, value, session);
+pub(crate) fn violation(type_oid: u32, value: &Value, session: &dyn Session) -> Result<Option<Error>> {
+    if type_oid < FIRST_NORMAL_OID {
+        return rupg_exec::input_failure(type_oid, value, session);
     }
     let values: Vec<&Value> = match value {
         Value::Record(record) => record.values.iter().collect(),
@@ -51,13 +53,17 @@ pub(crate) fn violation(of: u32, value: &Value, session: &dyn Session) -> Result
         Value::Multirange(ranges) => ranges.iter().flat_map(bounds).collect(),
         _ => Vec::new(),
     };
-    let types = session.catalog().map(|catalog| parts(of, catalog)).unwrap_or_default();
+    let types = session.catalog().map(|catalog| parts(type_oid, catalog)).unwrap_or_default();
     for (part, value) in types.iter().cycle().zip(values) {
         if let Some(error) = violation(*part, value, session)? {
             return Ok(Some(error));
         }
     }
-    if builtin::domain_by_oid(of).is_some() { rupg_exec::input_failure(of, value, session) } else { Ok(None) }
+    if builtin::domain_by_oid(type_oid).is_some() {
+        rupg_exec::input_failure(type_oid, value, session)
+    } else {
+        Ok(None)
+    }
 }
 
 /// Checks the nested domains in values, each given with its type.
@@ -69,8 +75,8 @@ pub(crate) fn check_results<'a>(results: impl Iterator<Item = (u32, &'a Value)>,
 
 /// Checks the domains nested in a literal, during analysis. A constraint that calls a user-defined function cannot run
 /// yet. It is checked at execution instead, by the call that [`put_in`] adds.
-pub(crate) fn check_literal(of: u32, value: &Value, session: &dyn Session) -> Result<()> {
-    match check_results(std::iter::once((of, value)), session) {
+pub(crate) fn check_literal(type_oid: u32, value: &Value, session: &dyn Session) -> Result<()> {
+    match check_results(std::iter::once((type_oid, value)), session) {
         Err(error) if error.state() == SqlState::FEATURE_NOT_SUPPORTED => Ok(()),
         result => result,
     }

@@ -19,7 +19,8 @@ pub(crate) fn check_lateral_target(statement: &Query) -> Result<()> {
         matches!(&expr.kind, ExprKind::Var(var) if (var.relation, var.levels_up) == (0, depth)).then_some(expr.location)
     };
     for item in query.relations.iter().skip(1) {
-        let mut exprs = item.subquery.as_ref().filter(|_| item.lateral).map_or_else(Vec::new, |own| own.all_exprs(1));
+        let mut exprs =
+            item.subquery.as_ref().filter(|_| item.lateral).map_or_else(Vec::new, |subquery| subquery.all_exprs(1));
         exprs.extend(item.function.iter().flat_map(|function| &function.calls).map(|(call, _)| (call, 0)));
         if let Some(location) = exprs.into_iter().find_map(|(expr, depth)| expr.find(depth, &mut reads_target)) {
             let name = &query.relations[0].name;

@@ -20,7 +20,7 @@ pub(crate) fn hash(mut key: Vec<(u32, Value)>) -> Result<u64> {
 pub(crate) fn hash_of_row(key: impl Iterator<Item = (u32, Value)>) -> Result<u64> {
     let mut hash = 0;
     for (of, value) in key {
-        let own = match value {
+        let hashed = match value {
             Value::Null => continue,
             Value::Record(pair) if of == oid::RECORD => match &pair.values[..] {
                 [value, hash] if !value.is_null() => computed_hash(hash)?,
@@ -28,15 +28,15 @@ pub(crate) fn hash_of_row(key: impl Iterator<Item = (u32, Value)>) -> Result<u64
             },
             value => hash_of_value(of, value)?,
         };
-        hash = rupg_func::hash_combine64(hash, own);
+        hash = rupg_func::hash_combine64(hash, hashed);
     }
     Ok(hash)
 }
 
 /// Hashes one non-NULL column of a partition key as the default operator class of its type does.
-pub(crate) fn hash_of_value(of: u32, mut value: Value) -> Result<u64> {
-    let of = hashed_type(of, &mut value);
-    rupg_func::extended_hash(of, &value, rupg_func::HASH_PARTITION_SEED)
+pub(crate) fn hash_of_value(type_oid: u32, mut value: Value) -> Result<u64> {
+    let type_oid = hashed_type(type_oid, &mut value);
+    rupg_func::extended_hash(type_oid, &value, rupg_func::HASH_PARTITION_SEED)
 }
 
 /// Converts the result of a user's hash function. Fails with XX000 for NULL, as PostgreSQL does.
@@ -46,36 +46,40 @@ pub(crate) fn computed_hash(result: &Value) -> Result<u64> {
 
 /// Returns the type to hash a value as: `oid` for an enum, and the base type for a domain. The field types of nested
 /// rows are replaced in the same way.
-fn hashed_type(of: u32, value: &mut Value) -> u32 {
-    let (of, is_enum) = (base_type(of), |of| builtin::enum_labels(base_type(of)).is_some());
+fn hashed_type(type_oid: u32, value: &mut Value) -> u32 {
+    let (base_oid, is_enum) = (base_type(type_oid), |of| builtin::enum_labels(base_type(of)).is_some());
     match value {
-        Value::Oid(_) if is_enum(of) => return oid::OID,
-        Value::Array(_) if is_enum(element(of)) => return oid::OID_ARRAY,
-        Value::Array(array) => array.values.iter_mut().flatten().for_each(|item| _ = hashed_type(element(of), item)),
-        Value::Record(row) => row.types.iter_mut().zip(&mut row.values).for_each(|(of, it)| *of = hashed_type(*of, it)),
+        Value::Oid(_) if is_enum(base_oid) => return oid::OID,
+        Value::Array(_) if is_enum(element(base_oid)) => return oid::OID_ARRAY,
+        Value::Array(array) => {
+            array.values.iter_mut().flatten().for_each(|item| _ = hashed_type(element(base_oid), item))
+        }
+        Value::Record(row) => {
+            row.types.iter_mut().zip(&mut row.values).for_each(|(of, field)| *of = hashed_type(*of, field))
+        }
         _ => {}
     }
-    of
+    base_oid
 }
 
 /// Compares two partition bound values, for validating a new partition.
-pub(crate) fn compare(of: u32, left: &Value, right: &Value, session: &dyn Session) -> Result<Ordering> {
+pub(crate) fn compare(type_oid: u32, left: &Value, right: &Value, session: &dyn Session) -> Result<Ordering> {
     const JSONB_CMP: u32 = 4044;
-    if let (Value::Array(left), Value::Array(right), false) = (left, right, base_type(of) == oid::OIDVECTOR) {
-        return compare_arrays(of, left, right, session);
+    if let (Value::Array(left), Value::Array(right), false) = (left, right, base_type(type_oid) == oid::OIDVECTOR) {
+        return compare_arrays(type_oid, left, right, session);
     }
-    let Some(kernel) = (base_type(of) == oid::JSONB).then(|| rupg_func::kernel(JSONB_CMP)).flatten() else {
-        return rupg_func::compare(of, left, of, right);
+    let Some(kernel) = (base_type(type_oid) == oid::JSONB).then(|| rupg_func::kernel(JSONB_CMP)).flatten() else {
+        return rupg_func::compare(type_oid, left, type_oid, right);
     };
     let call = Call { session, args: &[oid::JSONB; 2], ret: oid::INT4, variadic: false, want: None };
     Ok(kernel(&call, &[left.clone(), right.clone()])?.as_i64().cmp(&Some(0)))
 }
 
 /// Compares arrays by their elements, with NULL last, and then by their dimensions (manual, 9.19).
-fn compare_arrays(of: u32, left: &Array<Value>, right: &Array<Value>, session: &dyn Session) -> Result<Ordering> {
+fn compare_arrays(type_oid: u32, left: &Array<Value>, right: &Array<Value>, session: &dyn Session) -> Result<Ordering> {
     for pair in left.values.iter().zip(&right.values) {
         let order = match pair {
-            (Some(left), Some(right)) => compare(element(base_type(of)), left, right, session)?,
+            (Some(left), Some(right)) => compare(element(base_type(type_oid)), left, right, session)?,
             (left, right) => left.is_none().cmp(&right.is_none()),
         };
         if order.is_ne() {
@@ -83,7 +87,8 @@ fn compare_arrays(of: u32, left: &Array<Value>, right: &Array<Value>, session: &
         }
     }
     let shape = |array: &Array<Value>| {
-        let (lengths, starts): (Vec<_>, Vec<_>) = array.dims.iter().map(|own| (own.len, own.lower)).unzip();
+        let (lengths, starts): (Vec<_>, Vec<_>) =
+            array.dims.iter().map(|dimension| (dimension.len, dimension.lower)).unzip();
         (array.values.len(), array.dims.len(), lengths, starts)
     };
     Ok(shape(left).cmp(&shape(right)))

@@ -14,8 +14,8 @@ pub(crate) fn detach(catalog: &mut Catalog) -> DetachedDependencies {
     let calls = catalog.depends().iter().filter(|row| row.object.class == PG_PROC && row.referenced.class == PG_PROC);
     let users = rules.map(|rule| ObjRef::new(PG_REWRITE, rule.oid)).chain(calls.map(|row| row.object));
     let detached = Vec::from_iter(users.map(|user| {
-        let own = catalog.depends().iter().filter(|row| row.object == user && row.kind == DepKind::Normal);
-        (user, own.map(|row| row.referenced).filter(|used| used.class != PG_NAMESPACE).collect())
+        let dependencies = catalog.depends().iter().filter(|row| row.object == user && row.kind == DepKind::Normal);
+        (user, dependencies.map(|row| row.referenced).filter(|used| used.class != PG_NAMESPACE).collect())
     }));
     detached.iter().for_each(|(user, _)| catalog.drop_depends_of(*user));
     DetachedDependencies(detached)

@@ -14,19 +14,25 @@ use crate::{oids::PUBLIC, parse::walk::each_node};
 pub(crate) fn bypass(statement: &mut Cow<'_, Node>, catalog: &Catalog, path: &[String]) {
     let is_temporary = |schema: &&String| schema.starts_with("pg_temp_");
     let Some(temporary) = path.iter().find(is_temporary).and_then(|name| catalog.schema_by_name(name)) else { return };
-    let functions = catalog.functions().filter(|own| own.namespace == temporary.oid).map(|own| own.name.as_str());
-    let domains = catalog.types().filter(|own| own.namespace == temporary.oid && own.domain.is_some());
-    let hidden = Vec::from_iter(functions.chain(domains.map(|own| own.name.as_str())));
+    let functions = catalog
+        .functions()
+        .filter(|function| function.namespace == temporary.oid)
+        .map(|function| function.name.as_str());
+    let domains = catalog.types().filter(|pg_type| pg_type.namespace == temporary.oid && pg_type.domain.is_some());
+    let hidden = Vec::from_iter(functions.chain(domains.map(|domain| domain.name.as_str())));
     if hidden.is_empty() {
         return;
     }
     let schema_of = |name: &str| {
         let has_function = |schema: &&String| {
-            let oid =
-                if *schema == "public" { Some(PUBLIC) } else { catalog.schema_by_name(schema).map(|own| own.oid) };
-            catalog.functions().any(|own| Some(own.namespace) == oid && own.name == name)
+            let oid = if *schema == "public" {
+                Some(PUBLIC)
+            } else {
+                catalog.schema_by_name(schema).map(|schema_row| schema_row.oid)
+            };
+            catalog.functions().any(|function| Some(function.namespace) == oid && function.name == name)
         };
-        let is_builtin = builtin::procs_named(name).any(|own| own.namespace == crate::oids::PG_CATALOG);
+        let is_builtin = builtin::procs_named(name).any(|function| function.namespace == crate::oids::PG_CATALOG);
         let found = path.iter().filter(|schema| !is_builtin && !is_temporary(schema)).find(has_function);
         found.map_or("pg_catalog", String::as_str)
     };

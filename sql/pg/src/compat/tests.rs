@@ -224,9 +224,9 @@ fn view_columns() {
 
 #[test]
 fn partition_keys() {
-    let of = rupg_types::oid::JSONB;
+    let type_oid = rupg_types::oid::JSONB;
     let [short, long] = ["1", "1.0"].map(rupg_types::Value::text);
-    assert!(rupg_func::compare(of, &short, of, &long).unwrap().is_ne());
+    assert!(rupg_func::compare(type_oid, &short, type_oid, &long).unwrap().is_ne());
 }
 
 #[test]

@@ -19,7 +19,7 @@ use crate::{
 /// does not drop the cast. Does nothing if `citext` is not installed.
 pub(crate) fn mark(text: &str, env: &dyn Env, edits: &mut Edits) {
     let Some(catalog) = env.catalog() else { return };
-    let is_citext = |of: u32| base_type::exactly(of).is_some_and(|base| base.is_text);
+    let is_citext = |type_oid: u32| base_type::exactly(type_oid).is_some_and(|base| base.is_text);
     let Some(citext) = catalog.types().find(|row| is_citext(row.oid)) else { return };
     let schema = catalog.schema(citext.namespace).map_or("public", |schema| &schema.name);
     let (tokens, detour) = (Tokens::new(text), format!("::{}::text ", qualified(schema, &citext.name)));

@@ -151,9 +151,9 @@ fn without_unicode_escapes(mut json: &str) -> String {
                 6 * sign.len_utf16()
             }
             _ => {
-                let kept = escape.get(..2).unwrap_or(escape);
-                plain += kept;
-                kept.len()
+                let prefix = escape.get(..2).unwrap_or(escape);
+                plain += prefix;
+                prefix.len()
             }
         };
         json = &escape[length..];

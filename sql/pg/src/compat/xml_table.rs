@@ -103,7 +103,7 @@ struct ColumnClauses {
 impl ColumnClauses {
     fn add(&mut self, column: &RangeTableFuncCol, tokens: &Tokens<'_>) -> Result<()> {
         let name = column.colname.as_deref().unwrap_or_default();
-        let Some(of) = column.typeName.as_ref().filter(|_| !column.for_ordinality) else {
+        let Some(type_name) = column.typeName.as_ref().filter(|_| !column.for_ordinality) else {
             self.targets.push(format!("\"*number*\"::int4 AS {}", quoted(name)));
             return Ok(());
         };
@@ -126,13 +126,13 @@ impl ColumnClauses {
             Some(_) if column.is_not_null => return Err(not_yet("NOT NULL beside a computed DEFAULT in XMLTABLE")),
             other => other.is_some(),
         };
-        let base = strings(&of.names).last().filter(|_| of.arrayBounds.is_empty());
+        let base = strings(&type_name.names).last().filter(|_| type_name.arrayBounds.is_empty());
         self.paths.push(path);
         self.keep_markup.push((base == Some("xml")).to_string());
         self.required.push(if column.is_not_null && !has_default { literal(name) } else { "NULL".to_owned() });
         let mut cell = format!("\"*cells*\"[{}]", self.paths.len());
         // An explicit cast would cut a text that is too long. The type's own function fails instead.
-        if let (Some(base @ ("varchar" | "bpchar")), [Some(Node::A_Const(length))]) = (base, &of.typmods[..])
+        if let (Some(base @ ("varchar" | "bpchar")), [Some(Node::A_Const(length))]) = (base, &type_name.typmods[..])
             && let Some(Node::Integer(length)) = &length.val
         {
             cell = format!("pg_catalog.\"{base}\"({cell}, {}, false)", length.saturating_add(LENGTH_HEADER));

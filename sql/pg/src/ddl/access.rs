@@ -98,8 +98,8 @@ impl Class {
     }
 
     fn of(object_type: ObjectType) -> Result<Self> {
-        let known = CLASSES.iter().find(|(_, known, _)| *known == object_type).map(|(class, ..)| *class);
-        known.ok_or_else(|| match super::tag::missing_kind(object_type) {
+        let class = CLASSES.iter().find(|(_, candidate, _)| *candidate == object_type).map(|(class, ..)| *class);
+        class.ok_or_else(|| match super::tag::missing_kind(object_type) {
             Some(kind) => not_yet(&format!("an owner or a privilege of an object of the kind {kind}")),
             None => not_yet("a privilege on a setting"),
         })

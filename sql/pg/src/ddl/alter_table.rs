@@ -334,7 +334,7 @@ fn action(command: &AlterTableCmd, table: &str, tokens: Range<usize>, source: &S
         (T::AT_DetachPartitionFinalize, Some(Node::PartitionCmd(detach))) => {
             A::Detach { partition: source.relation(detach.name.as_deref())?, mode: DetachMode::Finalize }
         }
-        (T::AT_AddOf, Some(Node::TypeName(of))) => A::OfType(Some(source.name(&of.names)?)),
+        (T::AT_AddOf, Some(Node::TypeName(type_name))) => A::OfType(Some(source.name(&type_name.names)?)),
         (T::AT_DropOf, _) => A::OfType(None),
         (T::AT_AddInherit, Some(Node::RangeVar(parent))) => A::Inherit(source.relation(Some(parent))?),
         (T::AT_DropInherit, Some(Node::RangeVar(parent))) => A::NoInherit(source.relation(Some(parent))?),

@@ -77,8 +77,8 @@ impl ColumnDefinition {
         let clauses = with_attributes(node)?;
         for clause in &clauses {
             let (at, name) = (source.at(clause.location), &column.name);
-            let conflict = |what: &str| {
-                let message = format!("{what} for column \"{name}\" of table \"{table}\"");
+            let conflict = |description: &str| {
+                let message = format!("{description} for column \"{name}\" of table \"{table}\"");
                 // The default and the NOT NULL of a serial column are not in the text.
                 let is_serial = column.value == Some(ColumnValue::Serial);
                 Err(error_at(SqlState::SYNTAX_ERROR, message, if is_serial { -1 } else { clause.location }))

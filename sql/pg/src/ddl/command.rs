@@ -55,7 +55,7 @@ impl DdlCommand {
             _ if tag.starts_with("DROP") => CommandSubject::Dropped,
             _ => altered(node).map_or_else(|| CommandSubject::Created(replaced(node)), CommandSubject::Altered),
         };
-        let detaches_concurrently = |command: &Node| matches!(command, Node::AlterTableCmd(own) if matches!(&own.def, Some(Node::PartitionCmd(it)) if it.concurrent));
+        let detaches_concurrently = |command: &Node| matches!(command, Node::AlterTableCmd(command) if matches!(&command.def, Some(Node::PartitionCmd(partition_cmd)) if partition_cmd.concurrent));
         let is_concurrent = match node {
             Node::IndexStmt(create) => create.concurrent,
             Node::DropStmt(drop) => drop.concurrent,
@@ -179,10 +179,12 @@ fn dropped_parts(node: &Node) -> Vec<ObjectReference> {
         Node::DropStmt(drop) if drop.removeType == O::OBJECT_POLICY => {
             drop.objects.iter().flatten().filter_map(|name| ObjectReference::of(drop.removeType, name)).collect()
         }
-        Node::AlterDomainStmt(alter) if alter.subtype == AlterDomainType::AD_DropConstraint => {
-            Vec::from_iter(listed(O::OBJECT_DOMAIN, &alter.typeName).map(|own| domain_constraint(own, &alter.name)))
+        Node::AlterDomainStmt(alter) if alter.subtype == AlterDomainType::AD_DropConstraint => Vec::from_iter(
+            listed(O::OBJECT_DOMAIN, &alter.typeName).map(|domain| domain_constraint(domain, &alter.name)),
+        ),
+        Node::AlterTableStmt(alter) => {
+            alter.cmds.iter().flatten().filter_map(|command| dropped_part(alter, command)).collect()
         }
-        Node::AlterTableStmt(alter) => alter.cmds.iter().flatten().filter_map(|own| dropped_part(alter, own)).collect(),
         _ => Vec::new(),
     }
 }

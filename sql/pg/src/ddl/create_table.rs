@@ -114,7 +114,7 @@ impl CreateTable {
         let mut create = Self::empty(node.relation.as_deref(), &node.options, node.oncommit, source)?;
         check_persistence(required(node.relation.as_deref())?)?;
         create.if_not_exists = node.if_not_exists;
-        create.of_type = node.ofTypename.as_deref().map(|of| source.name(&of.names)).transpose()?;
+        create.of_type = node.ofTypename.as_deref().map(|type_name| source.name(&type_name.names)).transpose()?;
         create.bound = node.partbound.as_deref().map(|bound| partition_bound(bound, source));
         create.partition_key = node.partspec.as_ref().map(|key| {
             let strategy = source.at(key.location) + ["PARTITION", "BY"].len();

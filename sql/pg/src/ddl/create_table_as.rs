@@ -41,8 +41,7 @@ impl CreateTableAs {
 
     /// Returns the INSERT that fills `table`, a quoted name. A data-modifying WITH clause is kept at the top level.
     pub fn insert_statement(&self, table: &str) -> Result<String> {
-        let writes =
-            |cte: &Node| matches!(cte, Node::CommonTableExpr(it) if !matches!(it.ctequery, Some(Node::SelectStmt(_))));
+        let writes = |cte: &Node| matches!(cte, Node::CommonTableExpr(cte) if !matches!(cte.ctequery, Some(Node::SelectStmt(_))));
         let mut start = 0;
         if let Some(Node::SelectStmt(select)) = parse(&self.query)?.pop().map(|parsed| parsed.node)
             && select.withClause.as_ref().is_some_and(|with| with.ctes.iter().flatten().any(writes))

@@ -168,14 +168,15 @@ impl LocaleOptions {
             LocaleProvider::named(name).ok_or_else(|| invalid(&format!("unrecognized locale provider: {name}")))
         };
         let provider = self.provider.as_deref().map(named).transpose()?;
-        let is_icu = provider.map_or(inherited.icu.is_some(), |own| own == LocaleProvider::Icu);
+        let is_icu = provider.map_or(inherited.icu.is_some(), |provider| provider == LocaleProvider::Icu);
         let icu = self.icu.clone().or(inherited.icu.filter(|_| is_icu));
         match (is_icu, &icu) {
             (true, None) => return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "ICU locale must be specified")),
             (false, Some(_)) => return Err(invalid("ICU locale cannot be specified unless locale provider is ICU")),
             _ => {}
         }
-        let chosen = |own: &Option<String>| own.clone().or_else(|| self.both.clone()).filter(|name| !name.is_empty());
+        let chosen =
+            |specific: &Option<String>| specific.clone().or_else(|| self.both.clone()).filter(|name| !name.is_empty());
         let (collate, ctype) = (chosen(&self.collate), chosen(&self.ctype));
         let locale = DatabaseLocale {
             collate: collate.unwrap_or(inherited.collate),

@@ -124,7 +124,7 @@ fn creation(create: &CreateEventTrigStmt) -> Result<EventTriggerAction> {
     }
     for written in &tags {
         let tag = written.to_ascii_uppercase();
-        let is_in = |list: &str| list.split(", ").any(|known| known == tag);
+        let is_in = |list: &str| list.split(", ").any(|candidate| candidate == tag);
         if is_in(WITHOUT_EVENTS) || (event == TableRewrite && !is_in(REWRITING_DDL)) {
             let message = format!("event triggers are not supported for {written}");
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));

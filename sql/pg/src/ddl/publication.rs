@@ -229,7 +229,7 @@ fn operations(list: &str) -> Result<[bool; 4]> {
             return Err(syntax("invalid list syntax for \"publish\" option".to_owned()));
         }
         let name = unquoted.map_or_else(|| item.to_ascii_lowercase(), str::to_owned);
-        let at = OPERATIONS.iter().position(|known| *known == name);
+        let at = OPERATIONS.iter().position(|operation| *operation == name);
         let unknown = || syntax(format!("unrecognized value for publication option \"publish\": \"{name}\""));
         flags[at.ok_or_else(unknown)?] = true;
     }

@@ -317,8 +317,8 @@ pub(crate) fn role_name(role: &RoleSpec) -> RoleName {
     }
 }
 
-fn missing(what: &str) -> Error {
-    Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{what} is not supported yet"))
+fn missing(description: &str) -> Error {
+    Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{description} is not supported yet"))
 }
 
 fn is_role(kind: u16) -> bool {
@@ -407,7 +407,7 @@ mod tests {
 
     #[test]
     fn passwords_are_left_out_wherever_they_stand() {
-        for (text, shown) in [
+        for (text, expected) in [
             ("select password from users", "select password from users"),
             ("ALTER ROLE a PASSWORD 'secret'", "ALTER ROLE a PASSWORD"),
             (
@@ -419,7 +419,7 @@ mod tests {
             ("select 1a; alter user a password 'secret'", "select"),
             ("insert into users (password) values ('cut o", "insert into users (password) values ("),
         ] {
-            assert_eq!(without_passwords(text), shown);
+            assert_eq!(without_passwords(text), expected);
         }
     }
 }

@@ -73,8 +73,8 @@ impl<'a> Source<'a> {
     /// Returns the index of the comma or closing parenthesis that ends the list item containing token `from`.
     pub fn item_end(&self, from: usize) -> usize {
         self.find(from, |at| {
-            let (depth, own) = (self.tokens[at].depth, self.tokens[from].depth);
-            depth < own || (depth == own && self.is_sign(at, b','))
+            let (depth, own_depth) = (self.tokens[at].depth, self.tokens[from].depth);
+            depth < own_depth || (depth == own_depth && self.is_sign(at, b','))
         })
     }
 

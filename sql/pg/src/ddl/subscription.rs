@@ -241,7 +241,8 @@ impl SubscriptionOptions {
 
 /// Returns `name` if it is valid for a replication slot.
 fn slot_name(name: String) -> Result<String> {
-    let invalid = |state: SqlState, why: &str| Error::new(state, format!("replication slot name \"{name}\" {why}"));
+    let invalid =
+        |state: SqlState, reason: &str| Error::new(state, format!("replication slot name \"{name}\" {reason}"));
     if name.is_empty() {
         return Err(invalid(SqlState::INVALID_NAME, "is too short"));
     }
@@ -257,8 +258,8 @@ fn slot_name(name: String) -> Result<String> {
 
 /// Returns `level` if it is a value of `synchronous_commit`.
 fn commit_level(level: String) -> Result<String> {
-    let mut known = COMMIT_LEVELS.into_iter().chain(["true", "false", "yes", "no", "1", "0"]);
-    if known.any(|known| known.eq_ignore_ascii_case(&level)) {
+    let mut levels = COMMIT_LEVELS.into_iter().chain(["true", "false", "yes", "no", "1", "0"]);
+    if levels.any(|candidate| candidate.eq_ignore_ascii_case(&level)) {
         return Ok(level);
     }
     let message = format!("invalid value for parameter \"synchronous_commit\": \"{level}\"");

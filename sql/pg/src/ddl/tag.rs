@@ -106,7 +106,7 @@ impl DropOfNothing {
             _ => return None,
         };
         let (_, kind) = verb_and_kind(&parsed.node)?;
-        let (_, tags) = UNSUPPORTED.iter().find(|(known, _)| *known == kind)?;
+        let (_, tags) = UNSUPPORTED.iter().find(|(candidate, _)| *candidate == kind)?;
         Some(DropOfNothing { tag: tags[Verb::Drop as usize], objects, if_exists })
     }
 }
@@ -122,8 +122,8 @@ pub(super) fn of_event(node: &Node) -> Option<&'static str> {
     let tags = |kind: O| {
         let has_events =
             !matches!(kind, O::OBJECT_EVENT_TRIGGER | O::OBJECT_TABLESPACE | O::OBJECT_DATABASE | O::OBJECT_ROLE);
-        let known = SUPPORTED.iter().chain(UNSUPPORTED).find(|(known, _)| *known == kind);
-        has_events.then(|| known.map(|(_, tags)| tags))
+        let entry = SUPPORTED.iter().chain(UNSUPPORTED).find(|(candidate, _)| *candidate == kind);
+        has_events.then(|| entry.map(|(_, tags)| tags))
     };
     let (verb, kind) = match node {
         Node::CommentStmt(comment) => return tags(comment.objtype).map(|_| "COMMENT"),
@@ -150,7 +150,7 @@ pub(super) fn of_event(node: &Node) -> Option<&'static str> {
 pub(super) fn of_definition(node: &Node) -> Result<Option<&'static str>> {
     let tag = |kinds: &[(O, Tags)]| {
         let (verb, kind) = verb_and_kind(node)?;
-        kinds.iter().find(|(known, _)| *known == kind).map(|(_, tags)| tags[verb as usize])
+        kinds.iter().find(|(candidate, _)| *candidate == kind).map(|(_, tags)| tags[verb as usize])
     };
     let missing = match node {
         Node::CommentStmt(comment) if let Some(kind) = missing_kind(comment.objtype) => {
@@ -178,7 +178,7 @@ pub(super) fn of_definition(node: &Node) -> Result<Option<&'static str>> {
 
 /// Returns the keywords for a kind of object that FlareDB lacks, such as `FOREIGN TABLE`.
 pub(super) fn missing_kind(kind: O) -> Option<&'static str> {
-    UNSUPPORTED.iter().find(|(known, _)| *known == kind)?.1[Verb::Drop as usize].strip_prefix("DROP ")
+    UNSUPPORTED.iter().find(|(candidate, _)| *candidate == kind)?.1[Verb::Drop as usize].strip_prefix("DROP ")
 }
 
 /// Returns the kind of object that an `ALTER … RENAME` names after ALTER. For example, for ALTER TABLE … RENAME COLUMN

@@ -31,12 +31,14 @@ impl AnalyzerCatalog {
             if literal.kind == token::SCONST
                 && tokens.word(at + 1) == "::"
                 && let Some(old) = literal.text().filter(|old| has_number(old))
-                && let Some(of) = self.type_at(&tokens, at + 2, schemas)
-                && object_names::occur_in_type(of, Some(&**self.catalog()))
+                && let Some(type_oid) = self.type_at(&tokens, at + 2, schemas)
+                && object_names::occur_in_type(type_oid, Some(&**self.catalog()))
             {
                 let session_snapshot = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
                 let runtime = Runtime::for_output(&session_snapshot, self);
-                if let Ok(new) = forms::input(of, old, -1, &runtime).and_then(|value| runtime.output(of, &value)) {
+                if let Ok(new) =
+                    forms::input(type_oid, old, -1, &runtime).and_then(|value| runtime.output(type_oid, &value))
+                {
                     edits.replace(literal.start..literal.end, format!("'{}'", new.replace('\'', "''")));
                 }
             }
@@ -51,7 +53,7 @@ impl AnalyzerCatalog {
             _ => ([&[PG_CATALOG.to_owned()][..], schemas].concat(), at),
         };
         let (name, catalog) = (tokens.name(at), self.catalog());
-        let (own, array) = path.iter().find_map(|schema| {
+        let (element, array) = path.iter().find_map(|schema| {
             let namespace = match schema.as_str() {
                 PG_CATALOG => return builtin::type_by_name(oids::PG_CATALOG, &name).map(|row| (row.oid, row.array)),
                 "public" => oids::PUBLIC,
@@ -59,7 +61,7 @@ impl AnalyzerCatalog {
             };
             catalog.type_by_name(namespace, &name).map(|row| (row.oid, row.array))
         })?;
-        Some(if tokens.word(at + 1) == "[" { array } else { own })
+        Some(if tokens.word(at + 1) == "[" { array } else { element })
     }
 }
 

@@ -115,29 +115,31 @@ impl AnalyzerCatalog {
     /// Names in the search path `schemas` are left unqualified, and `pretty` selects the pretty-printed form.
     pub fn shown(
         &self,
-        what: DefinitionFunction,
+        function: DefinitionFunction,
         oid: u32,
         (schemas, pretty): (&[String], bool),
     ) -> Result<Option<String>> {
         let session_snapshot = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
-        let text =
-            match self.catalog().rule(oid).filter(|rule| what == DefinitionFunction::Rule && rule.event != oids::VIEWS)
-            {
-                Some(rule) => {
-                    let deparser = StatementDeparser {
-                        names: self,
-                        definition: Definition::Rule(rule),
-                        session_snapshot: &session_snapshot,
-                        pretty,
-                    };
-                    deparser.rule(rule).map(Some)
-                }
-                None if matches!(what, DefinitionFunction::Function | DefinitionFunction::SqlBody) => {
-                    self.shown_function(what, oid, &session_snapshot)
-                }
-                None => self.shown_with(what, (oid, pretty), &session_snapshot),
-            };
-        let parentheses = if what == DefinitionFunction::PartitionKey {
+        let text = match self
+            .catalog()
+            .rule(oid)
+            .filter(|rule| function == DefinitionFunction::Rule && rule.event != oids::VIEWS)
+        {
+            Some(rule) => {
+                let deparser = StatementDeparser {
+                    names: self,
+                    definition: Definition::Rule(rule),
+                    session_snapshot: &session_snapshot,
+                    pretty,
+                };
+                deparser.rule(rule).map(Some)
+            }
+            None if matches!(function, DefinitionFunction::Function | DefinitionFunction::SqlBody) => {
+                self.shown_function(function, oid, &session_snapshot)
+            }
+            None => self.shown_with(function, (oid, pretty), &session_snapshot),
+        };
+        let parentheses = if function == DefinitionFunction::PartitionKey {
             Parentheses::ExceptKeys
         } else {
             Parentheses::of_format(pretty)
@@ -185,9 +187,10 @@ impl AnalyzerCatalog {
 
     /// Returns the comma-separated argument defaults of a function, or `None` if the oid is not a function.
     pub fn shown_argument_defaults(&self, function: u32, schemas: &[String]) -> Result<Option<String>> {
-        let made = self.catalog().function(function).map(|known| known.argtypes.len().max(known.allargtypes.len()));
-        let own = || builtin::proc_by_oid(function).map(|row| row.allargtypes.unwrap_or(row.argtypes).len());
-        let Some(count) = made.or_else(own) else { return Ok(None) };
+        let user_count =
+            self.catalog().function(function).map(|function| function.argtypes.len().max(function.allargtypes.len()));
+        let builtin_count = || builtin::proc_by_oid(function).map(|row| row.allargtypes.unwrap_or(row.argtypes).len());
+        let Some(count) = user_count.or_else(builtin_count) else { return Ok(None) };
         let defaults =
             (1..=count as i32).filter_map(|number| self.default_of_argument(function, number, schemas).transpose());
         Ok(Some(defaults.collect::<Result<Vec<_>>>()?.join(", ")))
@@ -196,8 +199,8 @@ impl AnalyzerCatalog {
     /// Deparses the DEFAULT and GENERATED expressions of a relation, each with its column's 1-based visible position.
     /// Types and functions in the search path `schemas` are unqualified.
     pub fn shown_defaults(&self, oid: u32, schemas: &[String]) -> Result<Vec<(i16, ShownExpression)>> {
-        let own = self.catalog().defaults().filter(|default| default.relation == oid);
-        own.map(|default| Ok((default.column, self.shown_expression(&default.expr, oid, schemas)?))).collect()
+        let own_defaults = self.catalog().defaults().filter(|default| default.relation == oid);
+        own_defaults.map(|default| Ok((default.column, self.shown_expression(&default.expr, oid, schemas)?))).collect()
     }
 
     /// Deparses a table's CHECK condition, given as the SQL text `expr`.
@@ -207,8 +210,8 @@ impl AnalyzerCatalog {
         let gone = || Error::internal(format!("table {table} has gone"));
         let (schema, name) = self.relation(oid).ok_or_else(gone)?;
         names.make(&format!("ALTER TABLE {} ADD CONSTRAINT {NAME} CHECK ({expr})", qualified(schema, name)))?;
-        let made = names.catalog().constraints_of(oid).find(|made| made.name == NAME);
-        let stored = made.and_then(|made| made.expr.clone()).ok_or_else(gone)?;
+        let constraint = names.catalog().constraints_of(oid).find(|constraint| constraint.name == NAME);
+        let stored = constraint.and_then(|constraint| constraint.expr.clone()).ok_or_else(gone)?;
         names.shown_expression(&stored, oid, schemas)
     }
 
@@ -241,7 +244,7 @@ impl AnalyzerCatalog {
         }
         let prepared = Display::new(&names, schemas).finish()?;
         let (oid, index) = found(&names).ok_or_else(|| Error::internal(format!("index {name} has not been made")))?;
-        let shown = |number: i32, pretty: bool| {
+        let deparse = |number: i32, pretty: bool| {
             let arguments = [Value::Oid(oid), Value::Int4(number), Value::Bool(pretty)];
             match prepared.inquire(PG_GET_INDEXDEF, &arguments, schemas)? {
                 Value::Text(text) => Ok(self.completed_text(&tidied(&text), Parentheses::ExceptKeys, schemas)),
@@ -249,12 +252,12 @@ impl AnalyzerCatalog {
             }
         };
         let numbers = 1..=i32::from(index.key_count);
-        let columns: Vec<String> = numbers.map(|number| shown(number, false)).collect::<Result<_>>()?;
+        let columns: Vec<String> = numbers.map(|number| deparse(number, false)).collect::<Result<_>>()?;
         let expression = |stored: Option<&str>| {
             stored.map(|stored| names.shown_expression(stored, index.table, schemas)).transpose()
         };
         Ok(ShownIndex {
-            definition: ShownExpression { plain: shown(0, false)?, pretty: shown(0, true)? },
+            definition: ShownExpression { plain: deparse(0, false)?, pretty: deparse(0, true)? },
             columns,
             expressions: expression(index.exprs.as_deref())?,
             predicate: expression(index.predicate.as_deref())?,
@@ -266,14 +269,14 @@ impl AnalyzerCatalog {
         const PG_GET_EXPR: u32 = 2509;
         let mut display = Display::new(self, schemas);
         let (stored, names) = (display.stored(stored)?, display.finish()?);
-        let shown = |pretty: bool| {
+        let deparse = |pretty: bool| {
             let arguments = [Value::Text(stored.clone()), Value::Oid(table), Value::Bool(pretty)];
             match names.inquire(PG_GET_EXPR, &arguments, schemas)? {
                 Value::Text(text) => Ok(self.completed_text(&tidied(&text), Parentheses::of_format(pretty), schemas)),
                 _ => Err(Error::internal("an expression without a text")),
             }
         };
-        Ok(ShownExpression { plain: shown(false)?, pretty: shown(true)? })
+        Ok(ShownExpression { plain: deparse(false)?, pretty: deparse(true)? })
     }
 
     /// Implements `pg_get_function_arg_default`: returns the default of a function's argument, given its 1-based
@@ -291,22 +294,22 @@ impl AnalyzerCatalog {
         let (room, session_snapshot) =
             (oids::of_object(id), SessionSnapshot { schemas: Vec::new(), ..SessionSnapshot::default() });
         // With an empty search path, every name is schema-qualified.
-        let shown = |kind: u32, oid: u32| {
+        let output_name = |kind: u32, oid: u32| {
             Ok::<_, Error>(self.output(kind, &Value::Oid(oid), &session_snapshot)?.unwrap_or_default())
         };
         let named = |oid: u32| {
-            let known = self.catalog().operator(oid).map(|row| (row.namespace, row.name.as_str()));
-            let known = known.or_else(|| builtin::operator_by_oid(oid).map(|row| (row.namespace, row.name)));
-            let (schema, name) = known.ok_or_else(|| Error::internal(format!("operator {oid} has gone")))?;
-            Ok::<_, Error>(format!("{}.{name}", shown(crate::oid::REGNAMESPACE, schema)?))
+            let operator = self.catalog().operator(oid).map(|row| (row.namespace, row.name.as_str()));
+            let operator = operator.or_else(|| builtin::operator_by_oid(oid).map(|row| (row.namespace, row.name)));
+            let (schema, name) = operator.ok_or_else(|| Error::internal(format!("operator {oid} has gone")))?;
+            Ok::<_, Error>(format!("{}.{name}", output_name(crate::oid::REGNAMESPACE, schema)?))
         };
         let defined = self.catalog().operators().filter(|row| room.contains(&row.oid) && row.code != 0);
         let mut statements = Vec::new();
         for row in defined {
-            let mut clauses = vec![format!("FUNCTION = {}", shown(crate::oid::REGPROC, row.code)?)];
+            let mut clauses = vec![format!("FUNCTION = {}", output_name(crate::oid::REGPROC, row.code)?)];
             for (clause, oid) in [("LEFTARG", row.left), ("RIGHTARG", row.right)] {
                 if oid != 0 {
-                    clauses.push(format!("{clause} = {}", shown(crate::oid::REGTYPE, oid)?));
+                    clauses.push(format!("{clause} = {}", output_name(crate::oid::REGTYPE, oid)?));
                 }
             }
             for (clause, oid) in [("COMMUTATOR", row.commutator), ("NEGATOR", row.negator)] {
@@ -316,7 +319,7 @@ impl AnalyzerCatalog {
             }
             for (clause, oid) in [("RESTRICT", row.restrict), ("JOIN", row.join)] {
                 if oid != 0 {
-                    clauses.push(format!("{clause} = {}", shown(crate::oid::REGPROC, oid)?));
+                    clauses.push(format!("{clause} = {}", output_name(crate::oid::REGPROC, oid)?));
                 }
             }
             clauses.extend(row.can_hash.then(|| "HASHES".to_owned()));
@@ -361,7 +364,11 @@ impl AnalyzerCatalog {
     /// Returns the `attnum` and name of each column of the view or composite type with this object id.
     pub fn column_names(&self, id: u32) -> Vec<(u32, String)> {
         let room = oids::of_object(id);
-        let columns = self.catalog().relations().filter(|own| room.contains(&own.oid)).flat_map(|own| &own.columns);
+        let columns = self
+            .catalog()
+            .relations()
+            .filter(|relation| room.contains(&relation.oid))
+            .flat_map(|relation| &relation.columns);
         (1..)
             .zip(columns)
             .filter(|(_, column)| !column.dropped)
@@ -392,16 +399,22 @@ impl AnalyzerCatalog {
     /// Name, type and type modifier of each attribute of a composite type; `None` for another object.
     pub fn columns_of_composite(&self, id: u32) -> Option<Vec<(String, u32, i32)>> {
         let room = oids::of_object(id);
-        let own = self.catalog().relations().find(|own| own.kind == RelKind::Composite && room.contains(&own.oid))?;
-        let columns = own.columns.iter().filter(|column| !column.dropped);
+        let relation = self
+            .catalog()
+            .relations()
+            .find(|relation| relation.kind == RelKind::Composite && room.contains(&relation.oid))?;
+        let columns = relation.columns.iter().filter(|column| !column.dropped);
         Some(columns.map(|column| (column.name.clone(), column.ty, column.typmod)).collect())
     }
 
     /// Returns the `attnum` and type of each attribute of a composite type. Empty for any other object.
     pub fn attributes(&self, id: u32) -> Vec<(usize, u32)> {
         let room = oids::of_object(id);
-        let own = self.catalog().relations().filter(|own| own.kind == RelKind::Composite && room.contains(&own.oid));
-        let columns = (1..).zip(own.flat_map(|relation| &relation.columns));
+        let own_relations = self
+            .catalog()
+            .relations()
+            .filter(|candidate| candidate.kind == RelKind::Composite && room.contains(&candidate.oid));
+        let columns = (1..).zip(own_relations.flat_map(|relation| &relation.columns));
         columns.filter(|(_, column)| !column.dropped).map(|(number, column)| (number, column.ty)).collect()
     }
 
@@ -409,14 +422,17 @@ impl AnalyzerCatalog {
     /// 0A000 if one has a collation of its own.
     pub fn attribute_definitions(&self, id: u32) -> Result<Vec<(String, u32, i32)>> {
         let room = oids::of_object(id);
-        let own = self.catalog().relations().filter(|own| own.kind == RelKind::Composite && room.contains(&own.oid));
+        let own_relations = self
+            .catalog()
+            .relations()
+            .filter(|candidate| candidate.kind == RelKind::Composite && room.contains(&candidate.oid));
         let definition = |column: &Column| match types::row(column.ty) {
-            Some(of) if column.collation != 0 && column.collation != of.collation => {
+            Some(type_row) if column.collation != 0 && column.collation != type_row.collation => {
                 Err(crate::parse::parsed::not_yet("a typed table whose type has an attribute with COLLATE"))
             }
             _ => Ok((column.name.clone(), column.ty, column.typmod)),
         };
-        own.flat_map(|relation| &relation.columns).filter(|column| !column.dropped).map(definition).collect()
+        own_relations.flat_map(|relation| &relation.columns).filter(|column| !column.dropped).map(definition).collect()
     }
 
     /// Returns the oid of the view, function or trigger with this object id.
@@ -447,12 +463,12 @@ impl AnalyzerCatalog {
         }
         let call = Call { session: &runtime, args: &[crate::oid::OID], ret: returns, variadic: false, want: None };
         let arguments = [Value::Oid(oid), Value::Bool(pretty)];
-        let shown = kernel(&call, if pretty { &arguments } else { &arguments[..1] });
+        let result = kernel(&call, if pretty { &arguments } else { &arguments[..1] });
         // The rupg library analyses a view again by itself, and then lacks some of a user's objects.
-        if what == DefinitionFunction::View && shown.is_err() {
+        if what == DefinitionFunction::View && result.is_err() {
             return self.shown_with(what, (oid, false), session_snapshot);
         }
-        match shown? {
+        match result? {
             Value::Text(text) if what == DefinitionFunction::View => {
                 let plain = self.query_of_view(oid, (self, session_snapshot))?.unwrap_or_default();
                 let text = self.completed_text(&text, Parentheses::of_format(pretty), &session_snapshot.schemas);
@@ -476,13 +492,13 @@ impl AnalyzerCatalog {
     /// Returns the analysed query of the view with this oid.
     fn stored_query(&self, oid: u32, session_snapshot: &SessionSnapshot) -> Result<Option<Query>> {
         let query = view_query(&Runtime::naming(session_snapshot, self), oid)?;
-        let stored = self.catalog().relation(oid).and_then(|own| own.view.as_ref());
-        query.map(|query| with_wait_policies(query, stored.map_or("", |own| own.text.as_str()), self)).transpose()
+        let stored = self.catalog().relation(oid).and_then(|relation| relation.view.as_ref());
+        query.map(|query| with_wait_policies(query, stored.map_or("", |stored| stored.text.as_str()), self)).transpose()
     }
 
     /// Returns the query of the system view with this `pg_class.oid`, or `None` for any other relation.
     pub fn query_of_system_view(oid: u32) -> Result<Option<String>> {
-        let Some(place) = relations::all().iter().position(|known| known.oid == oid) else { return Ok(None) };
+        let Some(place) = relations::all().iter().position(|relation| relation.oid == oid) else { return Ok(None) };
         let mut names = AnalyzerCatalog::new();
         names.add_own(place)?;
         let schemas = vec![relations::INSIDE.to_owned(), INFORMATION_SCHEMA_NAME.to_owned()];
@@ -519,8 +535,10 @@ impl AnalyzerCatalog {
                 copied = token.start + "NO INDENT".len();
             }
             let is_call = query[token.end..].starts_with('(') && !query[..token.start].ends_with('.');
-            if let Some(own) = hidden.iter().find(|own| is_call && quoted(&own.name) == query[token.start..token.end]) {
-                out.extend([&query[copied..token.start], &quoted(&own.schema), "."]);
+            if let Some(function) =
+                hidden.iter().find(|function| is_call && quoted(&function.name) == query[token.start..token.end])
+            {
+                out.extend([&query[copied..token.start], &quoted(&function.schema), "."]);
                 copied = token.start;
             }
         }
@@ -533,12 +551,12 @@ impl AnalyzerCatalog {
         let oid = oid_of(altered.table);
         let (schema, name) = &altered.name;
         let namespace = names.namespace(schema)?;
-        let known = self.catalog().relation(oid).map(|known| (known.namespace, known.name.clone()));
+        let current = self.catalog().relation(oid).map(|relation| (relation.namespace, relation.name.clone()));
         let mut catalog = rupg_catalog::Catalog::clone(names.catalog());
-        if known.as_ref().is_some_and(|(known, _)| *known != namespace) {
+        if current.as_ref().is_some_and(|(current_namespace, _)| *current_namespace != namespace) {
             catalog.set_relation_namespace(oid, namespace)?;
         }
-        if known.is_some_and(|(_, known)| known != *name) {
+        if current.is_some_and(|(_, current_name)| current_name != *name) {
             catalog.rename_relation(oid, name)?;
         }
         for (number, column) in (1..).zip(&altered.columns) {
@@ -546,7 +564,7 @@ impl AnalyzerCatalog {
             catalog.rename_column(oid, number, column.as_deref().unwrap_or_default())?;
         }
         for (old, new) in &altered.constraints {
-            if let Some(constraint) = self.catalog().constraints_of(oid).find(|own| own.name == *old) {
+            if let Some(constraint) = self.catalog().constraints_of(oid).find(|candidate| candidate.name == *old) {
                 catalog.rename_constraint(constraint.oid, new)?;
             }
         }
@@ -564,7 +582,9 @@ impl AnalyzerCatalog {
 fn map_texts(mut value: Value, change: &dyn Fn(&str) -> String) -> Value {
     match &mut value {
         Value::Text(text) => *text = change(text),
-        Value::Array(all) => all.values.iter_mut().flatten().for_each(|own| *own = map_texts(own.clone(), change)),
+        Value::Array(all) => {
+            all.values.iter_mut().flatten().for_each(|element| *element = map_texts(element.clone(), change))
+        }
         _ => {}
     }
     value

@@ -105,11 +105,11 @@ impl<'a> Display<'a> {
         }
         for function in self.names.catalog().functions().filter(|function| function.argdefaults.is_some()) {
             let defaults = function.argdefaults.as_deref().map(|stored| self.stored_list(stored)).transpose()?;
-            catalog.alter_function(function.oid, |own| own.argdefaults = defaults)?;
+            catalog.alter_function(function.oid, |function| function.argdefaults = defaults)?;
         }
         for statistics in self.names.catalog().stat_exts() {
             let exprs = statistics.exprs.as_deref().map(|stored| self.stored_list(stored)).transpose()?;
-            catalog.alter_stat_ext(statistics.oid, |own| own.exprs = exprs);
+            catalog.alter_stat_ext(statistics.oid, |statistics| statistics.exprs = exprs);
         }
         for (place, name) in self.operators.iter().enumerate() {
             catalog.set_next_oid(stand_in_oid(place));
@@ -131,8 +131,8 @@ impl<'a> Display<'a> {
                 }
                 ExprKind::Func(Func { oid, args, form: FuncForm::Operator(operator), .. }) => {
                     let is_made = self.names.catalog().operator(*operator).is_some();
-                    let own = of_base_type(*oid, args).filter(|_| !is_made).or_else(|| Signature::of(*operator));
-                    if let Some(name) = own.and_then(|own| self.qualified(own)) {
+                    let signature = of_base_type(*oid, args).filter(|_| !is_made).or_else(|| Signature::of(*operator));
+                    if let Some(name) = signature.and_then(|signature| self.qualified(signature)) {
                         *operator = self.stand_in(name);
                     }
                 }
@@ -162,8 +162,8 @@ impl<'a> Display<'a> {
 
     /// Qualifies the operator of ORDER BY … USING, if it is a user's.
     fn qualify_sort_key(&mut self, key: &mut SortGroup) {
-        let own = self.names.catalog().operator(key.operator).and_then(|made| Signature::of(made.oid));
-        if let Some(name) = own.and_then(|own| self.qualified(own)) {
+        let signature = self.names.catalog().operator(key.operator).and_then(|operator| Signature::of(operator.oid));
+        if let Some(name) = signature.and_then(|signature| self.qualified(signature)) {
             key.operator = self.stand_in(name);
         }
     }
@@ -172,15 +172,15 @@ impl<'a> Display<'a> {
     /// `None` if the rupg library, which knows only the built-in operators, prints it correctly.
     fn array_operator(&self, function: u32, args: &[Expr]) -> Option<String> {
         let built_in = || Signature::of(builtin::operators().iter().find(|row| row.code == function)?.oid);
-        if let Some(own) = of_base_type(function, args).or_else(built_in) {
-            return self.qualified(own);
+        if let Some(signature) = of_base_type(function, args).or_else(built_in) {
+            return self.qualified(signature);
         }
-        let own = Signature::of(self.names.catalog().operators().find(|row| row.code == function)?.oid)?;
-        Some(self.qualified(own).unwrap_or_else(|| own.name.to_owned()))
+        let signature = Signature::of(self.names.catalog().operators().find(|row| row.code == function)?.oid)?;
+        Some(self.qualified(signature).unwrap_or_else(|| signature.name.to_owned()))
     }
 
     /// Returns `OPERATOR(schema.name)`, or `None` if the name alone finds the operator under the search path.
-    fn qualified(&self, own: Signature) -> Option<String> {
+    fn qualified(&self, signature: Signature) -> Option<String> {
         let catalog = self.names.catalog();
         let name_of = |namespace: u32| match namespace {
             PUBLIC => Some("public"),
@@ -193,16 +193,17 @@ impl<'a> Display<'a> {
             listed.map(|at| at + 1).or((namespace == PG_CATALOG).then_some(0))
         };
         let is_hidden = |place: usize| {
-            let mut rivals = builtin::operators_named(own.name).filter(|row| (row.left, row.right) == own.operands);
+            let mut rivals =
+                builtin::operators_named(signature.name).filter(|row| (row.left, row.right) == signature.operands);
             rivals.any(|row| rank(row.namespace).is_some_and(|other| other < place))
         };
-        let schema = name_of(own.namespace).filter(|_| rank(own.namespace).is_none_or(is_hidden))?;
-        Some(format!("OPERATOR({}.{})", rupg_func::quote_identifier(schema), own.name))
+        let schema = name_of(signature.namespace).filter(|_| rank(signature.namespace).is_none_or(is_hidden))?;
+        Some(format!("OPERATOR({}.{})", rupg_func::quote_identifier(schema), signature.name))
     }
 
     /// Returns the oid of a stand-in operator that deparses as `name`.
     fn stand_in(&mut self, name: String) -> u32 {
-        let place = self.operators.iter().position(|known| *known == name).unwrap_or(self.operators.len());
+        let place = self.operators.iter().position(|operator| *operator == name).unwrap_or(self.operators.len());
         if place == self.operators.len() {
             self.operators.push(name);
         }

@@ -62,15 +62,15 @@ fn behind(text: &str, kind: u16) -> Result<String> {
 /// Returns the condition after CHECK, with its parentheses.
 fn check_condition(text: &str) -> String {
     let tokens = Tokens::new(text);
-    let start = tokens.all.iter().position(|own| own.kind == token::CHECK).unwrap_or_default() + 1;
+    let start = tokens.all.iter().position(|token| token.kind == token::CHECK).unwrap_or_default() + 1;
     text[tokens.span(start..tokens.until(start + 1, &[]) + 1)].to_owned()
 }
 
 /// Returns the name of a domain's new constraint: `given`, or else one that is not among `known`.
-fn new_constraint_name(domain: &str, given: Option<&String>, known: &[String]) -> String {
-    let numbered = (1..=known.len()).map(|number| format!("{domain}_check{number}"));
+fn new_constraint_name(domain: &str, explicit_name: Option<&String>, known_names: &[String]) -> String {
+    let numbered = (1..=known_names.len()).map(|number| format!("{domain}_check{number}"));
     let mut generated = std::iter::once(format!("{domain}_check")).chain(numbered);
-    given.cloned().or_else(|| generated.find(|name| !known.contains(name))).unwrap_or_default()
+    explicit_name.cloned().or_else(|| generated.find(|name| !known_names.contains(name))).unwrap_or_default()
 }
 
 impl AlterDomain {
@@ -123,7 +123,8 @@ impl AnalyzerCatalog {
             |schema: &String| self.catalog().type_by_name(rupg_analyze::Env::namespace(&runtime, schema)?, &name);
         let base = schema.as_ref().map_or_else(|| session_snapshot.schemas.iter().find_map(within), within)?;
         let stored = base.domain.as_ref()?.default.as_ref()?;
-        let default = self.deparsing_aliases(None).ok()?.shown_expression(stored, 0, &[]).ok().map(|shown| shown.plain);
+        let default =
+            self.deparsing_aliases(None).ok()?.shown_expression(stored, 0, &[]).ok().map(|expression| expression.plain);
         crate::catalog::types::use_names(self);
         let default = default?;
         let Node::CreateDomainStmt(other) =
@@ -138,8 +139,8 @@ impl AnalyzerCatalog {
 
     /// The oid and the modifier of the base type of domain `id`; `None` for another object.
     pub fn domain_base(&self, id: u32) -> Option<(u32, i32)> {
-        let mut own = self.catalog().types().filter(|row| oids::object_of(row.oid) == Some(id));
-        own.find_map(|row| row.domain.as_ref()).map(|domain| (domain.base, domain.typmod))
+        let mut own_types = self.catalog().types().filter(|row| oids::object_of(row.oid) == Some(id));
+        own_types.find_map(|row| row.domain.as_ref()).map(|domain| (domain.base, domain.typmod))
     }
 
     /// Returns the condition of the CHECK constraint with this oid, in parentheses.
@@ -148,33 +149,37 @@ impl AnalyzerCatalog {
     }
 
     fn domain_constraints(&self, id: u32) -> impl Iterator<Item = &rupg_catalog::Constraint> {
-        self.catalog().constraints().filter(move |own| oids::object_of(own.domain) == Some(id))
+        self.catalog().constraints().filter(move |constraint| oids::object_of(constraint.domain) == Some(id))
     }
 
     /// Returns the condition of the constraint `name` of the domain `id`; `None` if it is valid or does not exist.
     pub fn unvalidated_condition(&self, id: u32, name: &str) -> Result<Option<String>> {
-        let found = self.domain_constraints(id).find(|own| own.name == name && !own.validated);
-        found.map(|own| self.condition_of(own.oid)).transpose()
+        let found = self.domain_constraints(id).find(|constraint| constraint.name == name && !constraint.validated);
+        found.map(|constraint| self.condition_of(constraint.oid)).transpose()
     }
 
     /// Returns the stored statements that follow CREATE DOMAIN after `alter`: the marks of NOT VALID, and the comments.
     pub fn after_domain_definition(&self, id: u32, alter: &AlterDomain) -> Result<Vec<String>> {
         let (mut after, mut new_mark) = (self.clone(), None);
-        let find = |name: &String| self.domain_constraints(id).find(|own| own.name == *name).map(|own| own.oid);
+        let find = |name: &String| {
+            self.domain_constraints(id).find(|constraint| constraint.name == *name).map(|constraint| constraint.oid)
+        };
         match &alter.change {
-            DomainChange::Rename(old, new) if let Some(own) = find(old) => {
-                after.catalog_mut().rename_constraint(own, new)?
+            DomainChange::Rename(old, new) if let Some(constraint) = find(old) => {
+                after.catalog_mut().rename_constraint(constraint, new)?
             }
-            DomainChange::Validate(name) if let Some(own) = find(name) => {
-                after.catalog_mut().set_constraint_validated(own, true)?;
+            DomainChange::Validate(name) if let Some(constraint) = find(name) => {
+                after.catalog_mut().set_constraint_validated(constraint, true)?;
             }
-            DomainChange::Drop(name, _) if let Some(own) = find(name) => {
-                after.catalog_mut().set_constraint_validated(own, true)?;
-                after.set_constraint_comment(own, None);
+            DomainChange::Drop(name, _) if let Some(constraint) = find(name) => {
+                after.catalog_mut().set_constraint_validated(constraint, true)?;
+                after.set_constraint_comment(constraint, None);
             }
             DomainChange::Add(name, _) if alter.is_not_valid => {
-                let known = Vec::from_iter(self.domain_constraints(id).map(|own| own.name.clone()));
-                new_mark = self.not_valid_mark(id, &new_constraint_name(&alter.name.1, name.as_ref(), &known));
+                let constraint_names =
+                    Vec::from_iter(self.domain_constraints(id).map(|constraint| constraint.name.clone()));
+                new_mark =
+                    self.not_valid_mark(id, &new_constraint_name(&alter.name.1, name.as_ref(), &constraint_names));
             }
             _ => {}
         }
@@ -194,14 +199,14 @@ impl AnalyzerCatalog {
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("{name} is not a domain")));
         };
         let mut checks = Vec::new();
-        for check in catalog.constraints_of_domain(row.oid).filter(|known| known.kind == ConKind::Check) {
+        for check in catalog.constraints_of_domain(row.oid).filter(|constraint| constraint.kind == ConKind::Check) {
             checks.push((check.name.clone(), self.condition_of(check.oid)?));
         }
         let default = domain.default.as_ref().map(|stored| self.shown_expression(stored, 0, &[])).transpose()?;
-        let (mut default, mut not_null) = (default.map(|shown| shown.plain), domain.not_null);
-        let known: Vec<String> = checks.iter().map(|(name, _)| name.clone()).collect();
+        let (mut default, mut not_null) = (default.map(|shown_default| shown_default.plain), domain.not_null);
+        let known_names: Vec<String> = checks.iter().map(|(name, _)| name.clone()).collect();
         let place = |name: &String| {
-            known.iter().position(|known| known == name).ok_or_else(|| {
+            known_names.iter().position(|candidate| candidate == name).ok_or_else(|| {
                 Error::new(
                     SqlState::UNDEFINED_OBJECT,
                     format!("constraint \"{name}\" of domain \"{}\" does not exist", row.name),
@@ -215,7 +220,7 @@ impl AnalyzerCatalog {
             DomainChange::Rename(old, new) => checks[place(old)?].0.clone_from(new),
             DomainChange::Validate(name) => _ = place(name)?,
             DomainChange::Add(name, condition) => {
-                checks.push((new_constraint_name(&row.name, name.as_ref(), &known), condition.clone()));
+                checks.push((new_constraint_name(&row.name, name.as_ref(), &known_names), condition.clone()));
             }
         }
         let runtime = Runtime::naming(&session_snapshot, self);
@@ -233,7 +238,7 @@ impl AnalyzerCatalog {
         };
         let mut clauses = vec![format!("AS {base}")];
         let collation = self.collations.domains.get(&row.oid);
-        clauses.extend(collation.map(|own| format!("COLLATE {}", self.shown_collation(own.oid, &[]))));
+        clauses.extend(collation.map(|collation| format!("COLLATE {}", self.shown_collation(collation.oid, &[]))));
         clauses.extend(default.map(|default| format!("DEFAULT ({default})")));
         clauses.extend(not_null.then(|| "NOT NULL".to_owned()));
         clauses.extend(checks.iter().map(|(name, check)| format!("CONSTRAINT {} CHECK {check}", quoted(name))));

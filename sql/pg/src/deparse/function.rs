@@ -60,12 +60,12 @@ fn with_names(text: &str, function: &Function) -> String {
     for at in (0..tokens.all.len()).filter(|at| tokens.all[*at].kind == token::PARAM) {
         let marked: usize = tokens.word(at)[1..].parse().unwrap_or_default();
         let number = marked % QUALIFIED;
-        let shown = match names.get(number.wrapping_sub(1)).filter(|name| !name.is_empty()) {
+        let text = match names.get(number.wrapping_sub(1)).filter(|name| !name.is_empty()) {
             Some(name) if marked == number => quoted(name),
             Some(name) => format!("{}.{}", quoted(&function.name), quoted(name)),
             None => format!("${number}"),
         };
-        edits.replace(tokens.span(at..at + 1), shown);
+        edits.replace(tokens.span(at..at + 1), text);
     }
     let mut at = tokens.until(0, &["as"]);
     while tokens.is(at, &["as"]) {
@@ -88,9 +88,9 @@ impl AnalyzerCatalog {
     /// Returns a copy of this catalog in which `function` has the body of the CREATE FUNCTION `text`.
     fn with_definition(&self, function: &Function, text: &str) -> Result<AnalyzerCatalog> {
         let mut names = self.clone();
-        names
-            .catalog_mut()
-            .alter_function(function.oid, |own| own.body.iter_mut().for_each(|body| text.clone_into(&mut body.text)))?;
+        names.catalog_mut().alter_function(function.oid, |function| {
+            function.body.iter_mut().for_each(|body| text.clone_into(&mut body.text))
+        })?;
         Ok(names)
     }
 
@@ -101,8 +101,8 @@ impl AnalyzerCatalog {
         oid: u32,
         session_snapshot: &SessionSnapshot,
     ) -> Result<Option<String>> {
-        let function = self.catalog().function(oid).filter(|own| own.src.is_empty());
-        let Some((function, body)) = function.and_then(|own| Some((own, own.body.as_ref()?))) else {
+        let function = self.catalog().function(oid).filter(|candidate| candidate.src.is_empty());
+        let Some((function, body)) = function.and_then(|function| Some((function, function.body.as_ref()?))) else {
             return self.shown_with(what, (oid, false), session_snapshot);
         };
         let tokens = Tokens::new(&body.text);
@@ -140,30 +140,36 @@ impl AnalyzerCatalog {
         session_snapshot: &SessionSnapshot,
     ) -> Result<Option<String>> {
         // The rupg library cannot print every body by itself, and then supplies only the text around it.
-        let shown = self.shown_with(what, (function.oid, false), session_snapshot).or_else(|_| {
+        let deparsed = self.shown_with(what, (function.oid, false), session_snapshot).or_else(|_| {
             let frame = format!("{} RETURN NULL", source(tokens, 0..tokens.until(0, &["return"])));
             self.with_definition(function, &frame)?.shown_with(what, (function.oid, false), session_snapshot)
         })?;
         let runtime = Runtime::naming(session_snapshot, self);
-        let (Some(shown), Some(SqlBody::Return(value))) =
-            (&shown, rupg_analyze::function_sqlbody(&runtime, function.oid)?)
+        let (Some(deparsed), Some(SqlBody::Return(value))) =
+            (&deparsed, rupg_analyze::function_sqlbody(&runtime, function.oid)?)
         else {
-            return Ok(shown);
+            return Ok(deparsed);
         };
         let written = format!("SELECT {}", source(tokens, tokens.until(0, &["return"]) + 1..tokens.all.len()));
         let mut query = with_wait_policies(select_of(value), &written, self)?;
         mark_parameters(&mut query);
         let uncorrected = rupg_func::view_statement(&query, "v", &[], &runtime);
         let text = self.deparsed_query(query, &[], session_snapshot)?;
-        if uncorrected.is_ok_and(|own| own.ends_with(&text)) {
-            return Ok(Some(shown.clone()));
+        if uncorrected.is_ok_and(|uncorrected| uncorrected.ends_with(&text)) {
+            return Ok(Some(deparsed.clone()));
         }
         let text = with_names(&text, function);
-        let (own, frame) = (Tokens::new(&text), Tokens::new(shown));
-        let gap = |at: usize| if own.all[at - 1].end < own.all[at].start && own.word(at - 1) != "(" { " " } else { "" };
-        let flat = String::from_iter((1..own.all.len()).flat_map(|at| [gap(at), own.word(at)]));
+        let (text_tokens, frame) = (Tokens::new(&text), Tokens::new(deparsed));
+        let gap = |at: usize| {
+            if text_tokens.all[at - 1].end < text_tokens.all[at].start && text_tokens.word(at - 1) != "(" {
+                " "
+            } else {
+                ""
+            }
+        };
+        let flat = String::from_iter((1..text_tokens.all.len()).flat_map(|at| [gap(at), text_tokens.word(at)]));
         let body = frame.span(frame.until(0, &["return"])..frame.all.len());
-        Ok(Some(format!("{}RETURN{flat}{}", &shown[..body.start], &shown[body.end..])))
+        Ok(Some(format!("{}RETURN{flat}{}", &deparsed[..body.start], &deparsed[body.end..])))
     }
 }
 

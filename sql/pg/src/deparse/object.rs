@@ -25,7 +25,9 @@ impl AnalyzerCatalog {
         let statements = match (found.kind, now.oid_of_object(id)) {
             (ObjectKind::View, Some(oid)) => self.view_statements(oid, &aliased)?,
             (ObjectKind::Trigger, Some(oid)) => aliased.trigger_statements(oid)?,
-            (ObjectKind::Function, Some(oid)) if now.catalog().function(oid).is_some_and(|own| own.kind != b'a') => {
+            (ObjectKind::Function, Some(oid))
+                if now.catalog().function(oid).is_some_and(|function| function.kind != b'a') =>
+            {
                 // Deparsing analyses a RETURN or BEGIN ATOMIC body again, and fails if a name in it no longer resolves
                 // after the schema change. Such a change is reported as unsupported below.
                 aliased.shown(DefinitionFunction::Function, oid, (&[], false)).ok().flatten().map(|text| vec![text])
@@ -43,8 +45,8 @@ impl AnalyzerCatalog {
 
     /// Returns the COMMENT statements for object `id`, including those on its columns.
     pub(crate) fn comment_statements(&self, id: u32) -> Vec<String> {
-        let own = self.comments().filter(|(address, _)| object_of(address.oid) == Some(id));
-        own.filter_map(|(address, text)| self.comment_statement(address, text)).collect()
+        let own_comments = self.comments().filter(|(address, _)| object_of(address.oid) == Some(id));
+        own_comments.filter_map(|(address, text)| self.comment_statement(address, text)).collect()
     }
 
     fn view_statements(&self, oid: u32, now: &AnalyzerCatalog) -> Result<Option<Vec<String>>> {
@@ -57,8 +59,8 @@ impl AnalyzerCatalog {
         let mut statements = vec![format!("CREATE VIEW {name}{options} AS {query}")];
         for default in now.catalog().defaults().filter(|default| default.relation == oid) {
             let column = view.column(default.column).map(|column| quoted(&column.name)).unwrap_or_default();
-            let shown = now.shown_expression(&default.expr, oid, &[])?.plain;
-            statements.push(format!("ALTER VIEW {name} ALTER COLUMN {column} SET DEFAULT {shown}"));
+            let default_text = now.shown_expression(&default.expr, oid, &[])?.plain;
+            statements.push(format!("ALTER VIEW {name} ALTER COLUMN {column} SET DEFAULT {default_text}"));
         }
         Ok(Some(statements))
     }
@@ -96,7 +98,8 @@ impl AnalyzerCatalog {
             )),
             (_, Some(relation), _) => {
                 let attributes = relation.columns.iter().filter(|column| !column.dropped);
-                let attributes = attributes.map(|own| format!("{} {}", quoted(&own.name), typed(own.ty, own.typmod)));
+                let attributes = attributes
+                    .map(|attribute| format!("{} {}", quoted(&attribute.name), typed(attribute.ty, attribute.typmod)));
                 Some(format!("CREATE TYPE {name} AS ({})", Vec::from_iter(attributes).join(", ")))
             }
             (.., Some(RangePart::Range(range))) if (range.canonical, range.subdiff) == (0, 0) => {
@@ -119,16 +122,20 @@ impl AnalyzerCatalog {
             PG_PROC => format!("ROUTINE {}", name(address)?),
             PG_OPERATOR => format!("OPERATOR {}", name(address)?),
             PG_CONSTRAINT => {
-                let own = catalog.constraint(address.oid)?;
-                format!("CONSTRAINT {} ON DOMAIN {}", quoted(&own.name), name(Address::new(PG_TYPE, own.domain))?)
+                let constraint = catalog.constraint(address.oid)?;
+                format!(
+                    "CONSTRAINT {} ON DOMAIN {}",
+                    quoted(&constraint.name),
+                    name(Address::new(PG_TYPE, constraint.domain))?
+                )
             }
             PG_TRIGGER => {
-                let own = catalog.trigger(address.oid)?;
-                format!("TRIGGER {} ON {}", quoted(&own.name), name(Address::relation(own.relation))?)
+                let trigger = catalog.trigger(address.oid)?;
+                format!("TRIGGER {} ON {}", quoted(&trigger.name), name(Address::relation(trigger.relation))?)
             }
             crate::analyze::objects::dependencies::PG_REWRITE => {
-                let own = catalog.rule(address.oid)?;
-                format!("RULE {} ON {}", quoted(&own.name), name(Address::relation(own.relation))?)
+                let rule = catalog.rule(address.oid)?;
+                format!("RULE {} ON {}", quoted(&rule.name), name(Address::relation(rule.relation))?)
             }
             _ => self.generated_subject(address)?,
         };

@@ -41,8 +41,11 @@ pub(crate) fn mark(query: &mut Query, runtime: &Runtime<'_>) -> Result<OnlyTable
         *query = copy;
     }
     let names = |(table, is_bare): (u32, bool)| {
-        let own = runtime.names().and_then(|names| names.catalog().relation(table)).filter(|_| is_bare);
-        Ok((runtime.output(oid::REGCLASS, &Value::Oid(table))?, own.map(|own| format!(" {}", quoted(&own.name)))))
+        let relation = runtime.names().and_then(|names| names.catalog().relation(table)).filter(|_| is_bare);
+        Ok((
+            runtime.output(oid::REGCLASS, &Value::Oid(table))?,
+            relation.map(|relation| format!(" {}", quoted(&relation.name))),
+        ))
     };
     marked.into_iter().map(names).collect::<Result<_>>().map(OnlyTables)
 }

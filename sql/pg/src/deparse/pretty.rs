@@ -69,30 +69,30 @@ fn merge(plain: &Words<'_>, pretty: &Words<'_>) -> Option<String> {
     // The text to put before the next word.
     let mut prefix = String::new();
     while places.len() < plain.all.len() {
-        let (at, shown) = (places.len(), pretty.word(to));
-        let (own, is_qualifier) = (plain.word(at), pretty.is_qualifier(to));
-        if !is_qualifier && plain.is_qualifier(at) && plain.word(at + 2) == shown {
-            prefix += &format!("{own}.");
+        let (at, word) = (places.len(), pretty.word(to));
+        let (plain_word, is_qualifier) = (plain.word(at), pretty.is_qualifier(to));
+        if !is_qualifier && plain.is_qualifier(at) && plain.word(at + 2) == word {
+            prefix += &format!("{plain_word}.");
             places.extend([to, to]);
-        } else if is_qualifier && !plain.is_qualifier(at) && pretty.word(to + 2) == own {
+        } else if is_qualifier && !plain.is_qualifier(at) && pretty.word(to + 2) == plain_word {
             edits.replace(pretty.all[to].span.start..pretty.all[to + 1].span.end, String::new());
             to += 2;
-        } else if own == "ONLY" && shown != own {
+        } else if plain_word == "ONLY" && word != plain_word {
             prefix += "ONLY ";
             places.push(to);
-        } else if own == shown
-            || own.starts_with("OPERATOR(")
-            || (own.starts_with('\'') && shown.starts_with('\''))
-            || own.strip_prefix(shown).is_some_and(|rest| rest.starts_with('_'))
+        } else if plain_word == word
+            || plain_word.starts_with("OPERATOR(")
+            || (plain_word.starts_with('\'') && word.starts_with('\''))
+            || plain_word.strip_prefix(word).is_some_and(|rest| rest.starts_with('_'))
         {
-            let text = std::mem::take(&mut prefix) + own;
-            if text != shown {
+            let text = std::mem::take(&mut prefix) + plain_word;
+            if text != word {
                 edits.replace(pretty.all.get(to)?.span.clone(), text);
             }
             places.push(to);
             to += 1;
-        } else if matches!(own, "::" | "AS" | "FOR") && to > 0 {
-            let end = (at + 1..=plain.all.len()).find(|next| plain.word(*next) == shown)?;
+        } else if matches!(plain_word, "::" | "AS" | "FOR") && to > 0 {
+            let end = (at + 1..=plain.all.len()).find(|next| plain.word(*next) == word)?;
             let text = &plain.text[plain.end(at - 1, plain.all[at - 1].closings.len())..plain.all[end - 1].span.end];
             if text.contains(['(', ')']) {
                 return None;
@@ -104,7 +104,7 @@ fn merge(plain: &Words<'_>, pretty: &Words<'_>) -> Option<String> {
             let before = match starts.first().copied().flatten() {
                 None => inner.len(),
                 Some(start) => {
-                    let enclosing = starts.iter().filter(|own| **own == Some(start)).count();
+                    let enclosing = starts.iter().filter(|candidate| **candidate == Some(start)).count();
                     let same = inner.iter().filter(|(first, _)| *first == start).count();
                     inner.iter().filter(|(first, _)| *first > start).count() + same.saturating_sub(enclosing)
                 }
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn corrections_keep_their_place_among_parentheses() {
-        for (plain, pretty, wanted) in [
+        for (plain, pretty, expected) in [
             ("SELECT (t.a + 1) FROM ONLY t", "SELECT a + 1 FROM t", "SELECT t.a + 1 FROM ONLY t"),
             ("SELECT (1 OPERATOR(s.=) 2)", "SELECT 1 = 2", "SELECT 1 OPERATOR(s.=) 2"),
             (
@@ -134,7 +134,7 @@ mod tests {
             ),
             ("SELECT (1 + 2)", "SELECT 3", "SELECT (1 + 2)"),
         ] {
-            assert_eq!(corrected(plain, pretty), wanted);
+            assert_eq!(corrected(plain, pretty), expected);
         }
     }
 }

@@ -41,7 +41,7 @@ impl AnalyzerCatalog {
         // keep a plain VALUES list from being shown as such.
         let needs_second_entry = matches!(query.relations.as_slice(), [single] if {
             let own_names = single.columns.iter().map(|column| &column.name);
-            let shown_names = query.targets.iter().enumerate().map(|(at, own)| columns.get(at).unwrap_or(&own.name));
+            let shown_names = query.targets.iter().enumerate().map(|(at, target)| columns.get(at).unwrap_or(&target.name));
             single.values.is_none() || !own_names.eq(shown_names)
         });
         self.print(query, (columns, needs_second_entry), session_snapshot)

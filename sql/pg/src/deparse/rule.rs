@@ -19,14 +19,14 @@ impl StatementDeparser<'_> {
     pub(super) fn rule(&self, rule: &Rule) -> Result<String> {
         let (tokens, mut actions) = (Tokens::new(&rule.text), Vec::<String>::new());
         for range in rule_returning::action_ranges(&tokens, 0) {
-            let own = Tokens::new(source(&tokens, range.clone()));
+            let action_tokens = Tokens::new(source(&tokens, range.clone()));
             if rule_returning::is_marked(&tokens, range) {
                 let action = actions.pop().ok_or_else(unsupported)?;
-                actions.push(format!("{action}\n  RETURNING {}", select_list(&self.query(own.text)?)));
-            } else if let Some(notify) = rule_notify::statement(&own) {
+                actions.push(format!("{action}\n  RETURNING {}", select_list(&self.query(action_tokens.text)?)));
+            } else if let Some(notify) = rule_notify::statement(&action_tokens) {
                 actions.push(format!("\n {notify}"));
             } else {
-                actions.push(self.statement(&own, "")?);
+                actions.push(self.statement(&action_tokens, "")?);
             }
         }
         let actions = match &actions[..] {
@@ -66,23 +66,23 @@ impl StatementDeparser<'_> {
         let names = self.with_text(rule, format!("{text} DO NOTHING"))?;
         let tree = rupg_analyze::rule_tree(&Runtime::naming(self.session_snapshot, &names), rule.oid)?
             .ok_or_else(unsupported)?;
-        let shown = self.uncorrected(rule, &names);
+        let deparsed = self.uncorrected(rule, &names);
         if tree.qual.is_none() {
-            return shown;
+            return deparsed;
         }
         // The rupg library cannot print every condition by itself, and then supplies only the text around it.
-        let is_pretty = self.pretty && shown.is_ok();
-        let shown = shown.or_else(|_| {
+        let is_pretty = self.pretty && deparsed.is_ok();
+        let deparsed = deparsed.or_else(|_| {
             let tokens = Tokens::new(text);
             let frame = format!("{} WHERE true DO NOTHING", source(&tokens, 0..tokens.until(0, &["where"])));
             self.uncorrected(rule, &self.with_text(rule, frame)?)
         })?;
         let plain = names.deparsed_query(Query { filter: tree.qual, ..tree.base }, &[], self.session_snapshot)?;
-        let (own, tokens) = (Tokens::new(&plain), Tokens::new(&shown));
-        let plain = source(&own, own.until(0, &["where"])..own.all.len());
+        let (plain_tokens, tokens) = (Tokens::new(&plain), Tokens::new(&deparsed));
+        let plain = source(&plain_tokens, plain_tokens.until(0, &["where"])..plain_tokens.all.len());
         let span = tokens.span(tokens.until(0, &["where"])..tokens.until(0, &["do"]));
-        let condition = if is_pretty { pretty::corrected(plain, &shown[span.clone()]) } else { plain.to_owned() };
-        Ok(format!("{}{condition}{}", &shown[..span.start], &shown[span.end..]))
+        let condition = if is_pretty { pretty::corrected(plain, &deparsed[span.clone()]) } else { plain.to_owned() };
+        Ok(format!("{}{condition}{}", &deparsed[..span.start], &deparsed[span.end..]))
     }
 
     /// Deparses a query that may read the rule's OLD and NEW. The result begins with a space.
@@ -92,10 +92,10 @@ impl StatementDeparser<'_> {
         let query = tree.and_then(|mut tree| tree.actions.pop()).ok_or_else(unsupported)?;
         let plain =
             names.deparsed_query(super::query::with_wait_policies(query, text, &names)?, &[], self.session_snapshot)?;
-        let Some(shown) = self.pretty.then(|| self.uncorrected(rule, &names).ok()).flatten() else {
+        let Some(pretty_text) = self.pretty.then(|| self.uncorrected(rule, &names).ok()).flatten() else {
             return Ok(format!(" {}", plain.trim_start()));
         };
-        let tokens = Tokens::new(&shown);
+        let tokens = Tokens::new(&pretty_text);
         let start = tokens.until(0, &["do"]) + 1 + usize::from(rule.instead);
         Ok(format!(" {}", pretty::corrected(plain.trim_start(), source(&tokens, start..tokens.until(start, &[])))))
     }

@@ -89,13 +89,17 @@ impl StatementDeparser<'_> {
     /// Deparses a statement. If it is itself a WITH query, `outer` is a WITH clause of the queries before it.
     pub(super) fn statement(&self, tokens: &Tokens<'_>, outer: &str) -> Result<String> {
         let verb = verb(tokens);
-        let own = source(tokens, 0..verb);
+        let with_clause = source(tokens, 0..verb);
         let text = if tokens.is(verb, &WRITES) {
-            let with = match (outer, own) {
+            let with = match (outer, with_clause) {
                 ("", with) | (with, "") => with.to_owned(),
                 _ => format!("{outer}, {}", source(tokens, 1 + usize::from(tokens.is(1, &["recursive"]))..verb)),
             };
-            let head = if own.is_empty() { " SELECT".to_owned() } else { self.query(&format!("{own} SELECT"))? };
+            let head = if with_clause.is_empty() {
+                " SELECT".to_owned()
+            } else {
+                self.query(&format!("{with_clause} SELECT"))?
+            };
             let head = head.strip_suffix("SELECT").ok_or_else(unsupported)?;
             format!("{head}{}", self.write(source(tokens, verb..tokens.all.len()), &with)?)
         } else if tokens.is(0, &["values"]) && items(tokens, 1).last().is_some_and(|row| row.end == tokens.all.len()) {
@@ -109,8 +113,9 @@ impl StatementDeparser<'_> {
     /// Replaces each [`WRITE_MARKER`] in the deparsed `text` with the WITH query that it stands for. The WITH clause
     /// ends at token `verb` of the source.
     fn with_writes(&self, text: String, tokens: &Tokens<'_>, verb: usize) -> Result<String> {
-        let (shown, mut edits) = (Tokens::new(&text), Edits::default());
-        let mut markers = (1..shown.all.len()).filter(|at| shown.word(*at).trim_matches('\'') == WRITE_MARKER);
+        let (shown_tokens, mut edits) = (Tokens::new(&text), Edits::default());
+        let mut markers =
+            (1..shown_tokens.all.len()).filter(|at| shown_tokens.word(*at).trim_matches('\'') == WRITE_MARKER);
         let (mut at, mut earlier) = (0, 0);
         while at < verb {
             if tokens.word(at) != "(" {
@@ -123,7 +128,10 @@ impl StatementDeparser<'_> {
                 if inner.is(self::verb(&inner), &WRITES) {
                     let marker = markers.next().ok_or_else(unsupported)?;
                     let written = indented(&self.statement(&inner, source(tokens, 0..earlier))?, 8);
-                    edits.replace(shown.span(marker - 1..shown.until(marker, &[])), written.trim_start().to_owned());
+                    edits.replace(
+                        shown_tokens.span(marker - 1..shown_tokens.until(marker, &[])),
+                        written.trim_start().to_owned(),
+                    );
                 }
                 earlier = tokens.until(close + 1, &[","]).min(verb);
             }

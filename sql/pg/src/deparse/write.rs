@@ -33,7 +33,7 @@ struct Action<'a> {
 
 /// Returns true if token `at` is an untyped constant: a string or NULL.
 fn is_literal(tokens: &Tokens<'_>, at: usize) -> bool {
-    tokens.all.get(at).is_some_and(|own| own.kind == token::SCONST) || tokens.is(at, &["null"])
+    tokens.all.get(at).is_some_and(|token| token.kind == token::SCONST) || tokens.is(at, &["null"])
 }
 
 /// If the expression in `range` is a single token, possibly in parentheses, returns that token's index.
@@ -74,12 +74,12 @@ fn name_end(tokens: &Tokens<'_>, at: usize) -> usize {
 impl StatementDeparser<'_> {
     /// Deparses an expression. `with` and `from` are the clauses of a query in which it may occur.
     fn expression(&self, text: &str, with: &str, from: &str) -> Result<String> {
-        let shown = self.query(&format!("{with} SELECT {text} AS \"?\" {from}"))?;
-        let tokens = Tokens::new(&shown);
+        let deparsed = self.query(&format!("{with} SELECT {text} AS \"?\" {from}"))?;
+        let tokens = Tokens::new(&deparsed);
         let keyword = tokens.until(0, &["select"]);
         let whole = source(&tokens, keyword..tokens.until(keyword, &["as"]));
         let expression =
-            whole.strip_prefix("SELECT").filter(|_| shown.contains(" AS \"?\"")).ok_or_else(unsupported)?;
+            whole.strip_prefix("SELECT").filter(|_| deparsed.contains(" AS \"?\"")).ok_or_else(unsupported)?;
         Ok(expression.strip_prefix(' ').unwrap_or(expression).to_owned())
     }
 
@@ -113,9 +113,9 @@ impl StatementDeparser<'_> {
         let table = self.names.input(oid::REGCLASS, name, self.session_snapshot)?.as_oid();
         let table = table.and_then(|oid| self.names.catalog().relation(oid)).ok_or_else(unsupported)?;
         next += usize::from(tokens.word(next) == "*");
-        let shown =
+        let deparsed =
             self.names.output(oid::REGCLASS, &Value::Oid(table.oid), self.session_snapshot)?.unwrap_or_default();
-        let mut text = format!("{keyword} {}{shown}", if is_only { "ONLY " } else { "" });
+        let mut text = format!("{keyword} {}{deparsed}", if is_only { "ONLY " } else { "" });
         let (mut reference, has_as) = (quoted(&table.name), tokens.is(next, &["as"]));
         if has_as || !(verb == "insert" || tokens.is(next, &["set", "using", "where", ""])) {
             next += 1 + usize::from(has_as);
@@ -159,7 +159,7 @@ impl Action<'_> {
         if only.is_some_and(|at| tokens.is(at, &["default"])) {
             return Ok("DEFAULT".to_owned());
         } else if only.is_some_and(|at| is_literal(&tokens, at)) {
-            let Some(column) = self.table.columns.iter().find(|own| quoted(&own.name) == target) else {
+            let Some(column) = self.table.columns.iter().find(|candidate| quoted(&candidate.name) == target) else {
                 return Ok(text);
             };
             let (session_snapshot, (base, _)) = (SessionSnapshot::without_path(), types::below_domains(column.ty, -1));
@@ -178,10 +178,11 @@ impl Action<'_> {
                 values.push(text.to_owned());
                 continue;
             }
-            let shown = self.select(text, "")?;
-            let list = Tokens::new(select_list(&shown));
-            let without_alias =
-                |own: Range<usize>| source(&list, own.start..list.until(own.start, &["as"]).min(own.end)).to_owned();
+            let deparsed = self.select(text, "")?;
+            let list = Tokens::new(select_list(&deparsed));
+            let without_alias = |item: Range<usize>| {
+                source(&list, item.start..list.until(item.start, &["as"]).min(item.end)).to_owned()
+            };
             values.extend(items(&list, 0).into_iter().map(without_alias));
         }
         Ok(values)
@@ -189,8 +190,8 @@ impl Action<'_> {
 
     /// Deparses the subquery in the token `range` of a rule's action. The result begins with a space.
     fn subquery(&self, range: Range<usize>) -> Result<String> {
-        let shown = self.select(&format!("EXISTS ({})", source(self.tokens, range)), "")?;
-        let tokens = Tokens::new(&shown);
+        let deparsed = self.select(&format!("EXISTS ({})", source(self.tokens, range)), "")?;
+        let tokens = Tokens::new(&deparsed);
         let start = tokens.until(0, &["select"]) + ["SELECT", "(", "EXISTS", "("].len();
         Ok(format!(" {}", source(&tokens, start..tokens.until(start, &[]))))
     }
@@ -280,8 +281,8 @@ impl Action<'_> {
             let first = if tokens.is(first, &["on"]) { tokens.until(first + 2, &[]) + 1 } else { first };
             Some(items(tokens, first)).filter(|all| !all[0].is_empty())
         };
-        let shown = self.subquery(range.clone())?;
-        let (tokens, mut edits) = (Tokens::new(&shown), Edits::default());
+        let deparsed = self.subquery(range.clone())?;
+        let (tokens, mut edits) = (Tokens::new(&deparsed), Edits::default());
         let lists = list_items(self.tokens, range.start).zip(list_items(&tokens, 0));
         let (written, list) = lists.ok_or_else(unsupported)?;
         let is_text = |item: &Range<usize>| {
@@ -290,24 +291,24 @@ impl Action<'_> {
                 && (item.len() == 3 || tokens.is(item.start + 3, &["as"]))
         };
         for (at, item) in list.iter().enumerate().filter(|(_, item)| is_text(item)) {
-            let own = written.get(at).filter(|_| written.len() == list.len()).ok_or_else(unsupported)?;
-            if !own.clone().any(|at| self.tokens.is(at, &["::", "cast"])) {
+            let written_item = written.get(at).filter(|_| written.len() == list.len()).ok_or_else(unsupported)?;
+            if !written_item.clone().any(|at| self.tokens.is(at, &["::", "cast"])) {
                 edits.replace(tokens.span(item.start + 1..item.start + 3), String::new());
             }
         }
-        text.push_str(edits.apply(&shown).as_ref().unwrap_or(&shown));
+        text.push_str(edits.apply(&deparsed).as_ref().unwrap_or(&deparsed));
         Ok(list.len())
     }
 
     /// Deparses an expression of ON CONFLICT's target, whose columns are shown without the table's name.
     fn unqualified(&self, range: Range<usize>) -> Result<String> {
-        let from = self.from.rsplit_once(", ").map_or("", |(own, _)| own);
-        let shown = self.deparser.expression(source(self.tokens, range), self.with, from)?;
-        let (tokens, mut edits) = (Tokens::new(&shown), Edits::default());
+        let from = self.from.rsplit_once(", ").map_or("", |(first_items, _)| first_items);
+        let deparsed = self.deparser.expression(source(self.tokens, range), self.with, from)?;
+        let (tokens, mut edits) = (Tokens::new(&deparsed), Edits::default());
         let is_column =
             |at: &usize| tokens.word(*at) == self.reference && tokens.word(at + 1) == "." && tokens.word(at + 3) != "(";
         (0..tokens.all.len()).filter(is_column).for_each(|at| edits.replace(tokens.span(at..at + 2), String::new()));
-        Ok(edits.apply(&shown).unwrap_or_else(|| shown.clone()))
+        Ok(edits.apply(&deparsed).unwrap_or_else(|| deparsed.clone()))
     }
 
     /// Deparses one key of ON CONFLICT, with its collation and operator class.
@@ -316,11 +317,12 @@ impl Action<'_> {
         let open = if tokens.word(key.start) == "(" { key.start } else { name_end(tokens, key.start) };
         let end = if tokens.word(open) == "(" { tokens.until(open + 1, &[]) + 1 } else { open };
         let value = self.unqualified(key.start..end)?;
-        let shown = Tokens::new(&value);
-        let name = name_end(&shown, 0);
-        let is_call =
-            shown.word(0) != "(" && shown.word(name) == "(" && shown.until(name + 1, &[]) + 1 == shown.all.len();
-        let mut text = if shown.all.len() == 1 || is_call { value.clone() } else { format!("({value})") };
+        let shown_tokens = Tokens::new(&value);
+        let name = name_end(&shown_tokens, 0);
+        let is_call = shown_tokens.word(0) != "("
+            && shown_tokens.word(name) == "("
+            && shown_tokens.until(name + 1, &[]) + 1 == shown_tokens.all.len();
+        let mut text = if shown_tokens.all.len() == 1 || is_call { value.clone() } else { format!("({value})") };
         for at in end..key.end {
             let is_joined = tokens.word(at) == "." || tokens.word(at - 1) == ".";
             text += if is_joined { "" } else { " " };
@@ -356,9 +358,9 @@ impl Action<'_> {
 
     /// Deparses the FROM items after the table.
     fn other_tables(&self) -> Result<String> {
-        let shown = self.select("", "")?;
-        let own = Tokens::new(&shown);
-        Ok(source(&own, own.until(own.until(0, &["from"]), &[","]) + 1..own.all.len()).to_owned())
+        let deparsed = self.select("", "")?;
+        let tokens = Tokens::new(&deparsed);
+        Ok(source(&tokens, tokens.until(tokens.until(0, &["from"]), &[","]) + 1..tokens.all.len()).to_owned())
     }
 
     /// Deparses the SET, FROM or USING, and WHERE clauses of an UPDATE or DELETE into `text`, starting at token `at`.
@@ -378,9 +380,12 @@ impl Action<'_> {
             text.push_str(&format!("\n   {} {}", tokens.word(others).to_uppercase(), self.other_tables()?));
         }
         if condition < tokens.all.len() {
-            let shown = self.select("", source(tokens, condition..tokens.all.len()))?;
-            let own = Tokens::new(&shown);
-            text.push_str(&format!("\n  {}", source(&own, own.until(0, &["where"])..own.all.len())));
+            let deparsed = self.select("", source(tokens, condition..tokens.all.len()))?;
+            let deparsed_tokens = Tokens::new(&deparsed);
+            text.push_str(&format!(
+                "\n  {}",
+                source(&deparsed_tokens, deparsed_tokens.until(0, &["where"])..deparsed_tokens.all.len())
+            ));
         }
         Ok(())
     }

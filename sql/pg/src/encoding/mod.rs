@@ -86,7 +86,7 @@ impl Encoding {
     /// unknown name, and fails with 0A000 for an encoding that FlareDB lacks.
     pub fn named(name: &str) -> Result<Option<Encoding>> {
         let Some(name) = rupg_func::encoding(name) else { return Ok(None) };
-        Ok(Some(Encoding(match (name, CONVERTED.iter().position(|(known, ..)| *known == name)) {
+        Ok(Some(Encoding(match (name, CONVERTED.iter().position(|(candidate, ..)| *candidate == name)) {
             (_, Some(at)) => Kind::Converted(at),
             ("UTF8", _) => Kind::Utf8,
             ("SQL_ASCII", _) => Kind::Unconverted,

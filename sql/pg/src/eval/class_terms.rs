@@ -88,18 +88,18 @@ pub fn search_trigrams(operator: &str, operand: &Value, runtime: &Runtime<'_>) -
         return terms::search(oid::TEXT, operator, operand);
     };
     let rules = Some(LetterRules::of_session(runtime)).filter(|rules| *rules != LetterRules::Turkic)?;
-    let (threshold, wanted) = (pg_trgm::threshold_in(runtime, setting).ok()?, pg_trgm::trigrams(text, rules));
+    let (threshold, trigrams) = (pg_trgm::threshold_in(runtime, setting).ok()?, pg_trgm::trigrams(text, rules));
     // With a given number of common trigrams, a text is most similar if it has no others.
-    match (0..=wanted.len()).find(|common| pg_trgm::share(*common, wanted.len(), *common) >= threshold) {
+    match (0..=trigrams.len()).find(|common| pg_trgm::share(*common, trigrams.len(), *common) >= threshold) {
         Some(0) => None,
-        Some(common) => Some(TermQuery::AtLeast(common, wanted.into_iter().collect())),
+        Some(common) => Some(TermQuery::AtLeast(common, trigrams.into_iter().collect())),
         None => Some(TermQuery::Any(Vec::new())),
     }
 }
 
 /// Returns whether the type is `ltree`.
-pub fn is_path(of: u32) -> bool {
-    extensions::base_type::exactly(of).is_some_and(|base| base.name == "ltree")
+pub fn is_path(type_oid: u32) -> bool {
+    extensions::base_type::exactly(type_oid).is_some_and(|base| base.name == "ltree")
 }
 
 /// Returns the term of the path with these labels. It begins with the term of each ancestor.
@@ -133,16 +133,18 @@ pub fn search_paths(operator: &str, operand: &Value) -> Option<TermQuery> {
 }
 
 /// Returns whether [`scalar`] supports the type.
-pub fn has_scalar(of: u32) -> bool {
-    keys::is_ordered(of) && !crate::catalog::types::is_of_extension(of) && has_stored_sort_key(base_type(of))
+pub fn has_scalar(type_oid: u32) -> bool {
+    keys::is_ordered(type_oid)
+        && !crate::catalog::types::is_of_extension(type_oid)
+        && has_stored_sort_key(base_type(type_oid))
 }
 
 /// Returns the term of a value of a type that [`has_scalar`]. Equal values have the same term. NULL has none.
-pub fn scalar(of: u32, value: &Value) -> Result<Option<Vec<u8>>> {
+pub fn scalar(type_oid: u32, value: &Value) -> Result<Option<Vec<u8>>> {
     if value.is_null() {
         return Ok(None);
     }
-    let mut key = stored_sort_key(of, value)?;
+    let mut key = stored_sort_key(type_oid, value)?;
     key.truncate(MAX_TERM_BYTES);
     Ok(Some(key))
 }

@@ -20,26 +20,26 @@ pub(super) fn needs_substitutes(function: &ProcRow, types: &[u32]) -> bool {
         }
         _ => matches!(function.src, "btrecordcmp" | "btarraycmp" | "arraycontains" | "arraycontained" | "arrayoverlap"),
     };
-    compares && types.first().is_some_and(|of| has_such_parts(*of))
+    compares && types.first().is_some_and(|type_oid| has_such_parts(*type_oid))
 }
 
 fn has_such_parts(type_oid: u32) -> bool {
-    let of = base_type(type_oid);
-    of == oid::JSONB || is_row_type(of) || (element(of) != 0 && has_such_parts(element(of)))
+    let base_oid = base_type(type_oid);
+    base_oid == oid::JSONB || is_row_type(base_oid) || (element(base_oid) != 0 && has_such_parts(element(base_oid)))
 }
 
 /// Replaces the `jsonb` values nested in `value` with `bytea` sort keys, which the rupg library can compare. Returns
 /// the value's type after the change: `bytea` for `jsonb`, `record` for any row type, and otherwise `type_oid`.
 pub(super) fn substitute(type_oid: u32, value: &mut Value) -> Result<u32> {
-    let of = base_type(type_oid);
+    let base_oid = base_type(type_oid);
     match value {
-        Value::Text(_) if of == oid::JSONB => {
+        Value::Text(_) if base_oid == oid::JSONB => {
             let mut key = Vec::new();
             KeyEncoding::Jsonb.write(value, &mut key)?;
             *value = Value::Bytea(key);
         }
-        Value::Array(array) if has_such_parts(of) => {
-            array.values.iter_mut().flatten().try_for_each(|item| substitute(element(of), item).map(drop))?;
+        Value::Array(array) if has_such_parts(base_oid) => {
+            array.values.iter_mut().flatten().try_for_each(|item| substitute(element(base_oid), item).map(drop))?;
         }
         Value::Record(row) => {
             for (of, field) in row.types.iter_mut().zip(&mut row.values) {
@@ -48,9 +48,9 @@ pub(super) fn substitute(type_oid: u32, value: &mut Value) -> Result<u32> {
         }
         _ => {}
     }
-    Ok(match of {
+    Ok(match base_oid {
         oid::JSONB => oid::BYTEA,
-        _ if is_row_type(of) => oid::RECORD,
+        _ if is_row_type(base_oid) => oid::RECORD,
         _ => type_oid,
     })
 }

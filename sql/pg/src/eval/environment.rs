@@ -115,7 +115,7 @@ impl Memo {
     }
 
     pub(super) fn get<T: Any>(&self, key: MemoKey) -> Option<&T> {
-        self.entries.iter().find(|(known, _)| *known == key)?.1.downcast_ref()
+        self.entries.iter().find(|(candidate, _)| *candidate == key)?.1.downcast_ref()
     }
 
     pub(super) fn insert<T: Any + Clone + Send + Sync>(&mut self, key: MemoKey, value: &T) {

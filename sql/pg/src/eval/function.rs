@@ -135,7 +135,8 @@ impl Function {
     pub fn of_call<'a>(call: &'a Func, result: u32, runtime: &Runtime<'_>) -> Result<(Self, Cow<'a, [Expr]>)> {
         let row = catalog_row(call.oid, runtime)?;
         let arguments = rupg_analyze::expand_arguments(call)?;
-        let mut function = Function::new(call.oid, arguments.iter().map(|it| it.ty).collect(), result, runtime)?;
+        let mut function =
+            Function::new(call.oid, arguments.iter().map(|argument| argument.ty).collect(), result, runtime)?;
         function.is_variadic = call.variadic;
         function.ignores_cases_for_ascii = function.fast_path.is_some() && collations::ignores_cases_for_ascii(call);
         // For a call with the keyword VARIADIC, use the rupg library's implementation. FlareDB's replacements are not
@@ -348,5 +349,9 @@ fn sql_body(function: u32, types: &[u32], runtime: &Runtime<'_>) -> Result<Body>
 
 /// Returns a function's signature as error messages show it, such as `lower(text)`.
 pub(crate) fn signature(row: &ProcRow) -> String {
-    format!("{}({})", row.name, Vec::from_iter(row.argtypes.iter().map(|of| rupg_types::format_type(*of))).join(", "))
+    format!(
+        "{}({})",
+        row.name,
+        Vec::from_iter(row.argtypes.iter().map(|type_oid| rupg_types::format_type(*type_oid))).join(", ")
+    )
 }

@@ -31,25 +31,30 @@ fn by_values(premise: &Expr, claim: &Expr, reads_row: &dyn Fn(&Expr) -> bool) ->
         compare(claim.class, left, right).is_some_and(|order| strategy.accepts(order))
     };
     Some(match (&premise.test, &claim.test) {
-        (known, Test::IsNull(is_null)) => {
-            is_same(without_key(premise.subject), claim.subject) && matches!(known, Test::IsNull(true)) == *is_null
+        (premise_test, Test::IsNull(is_null)) => {
+            is_same(without_key(premise.subject), claim.subject)
+                && matches!(premise_test, Test::IsNull(true)) == *is_null
         }
         _ if !is_same(premise.subject, claim.subject) || premise.class != claim.class => false,
-        (Test::Compare(known, value), Test::Compare(wanted, bound)) => {
+        (Test::Compare(premise_strategy, value), Test::Compare(claim_strategy, bound)) => {
             let all = [Ordering::Less, Ordering::Equal, Ordering::Greater];
             match compare(claim.class, value.as_const()?, bound.as_const()?)? {
-                Ordering::Equal => all.into_iter().all(|order| !known.accepts(order) || wanted.accepts(order)),
+                Ordering::Equal => {
+                    all.into_iter().all(|order| !premise_strategy.accepts(order) || claim_strategy.accepts(order))
+                }
                 // The known range must lie within the wanted one: `a > 5` implies `a > 3`, but `a < 5` does not.
-                order => !known.accepts(order.reverse()) && wanted.accepts(order),
+                order => !premise_strategy.accepts(order.reverse()) && claim_strategy.accepts(order),
             }
         }
-        (known, Test::Compare(wanted, bound)) => {
+        (premise_test, Test::Compare(claim_strategy, bound)) => {
             let bound = bound.as_const()?;
-            constants(known)?.into_iter().all(|value| holds(value, *wanted, bound))
+            constants(premise_test)?.into_iter().all(|value| holds(value, *claim_strategy, bound))
         }
-        (known, wanted) => {
-            let allowed = constants(wanted)?;
-            constants(known)?.into_iter().all(|value| allowed.iter().any(|other| holds(value, Strategy::Equal, other)))
+        (premise_test, claim_test) => {
+            let allowed = constants(claim_test)?;
+            constants(premise_test)?
+                .into_iter()
+                .all(|value| allowed.iter().any(|other| holds(value, Strategy::Equal, other)))
         }
     })
 }

@@ -51,8 +51,8 @@ fn is_unordered(type_oid: u32) -> bool {
     if type_oid == 0 || fast_path::is_comparable(type_oid) {
         return false;
     }
-    let of = base_type(type_oid);
-    UNORDERED_TYPES.contains(&of) || is_unordered(element(of))
+    let base_oid = base_type(type_oid);
+    UNORDERED_TYPES.contains(&base_oid) || is_unordered(element(base_oid))
 }
 
 /// Returns true for `record` and `record[]`.
@@ -75,7 +75,7 @@ impl RowShapes {
         match value {
             Value::Array(array) => array.values.iter().flatten().all(|element| self.agrees(place, element)),
             Value::Record(row) => {
-                match self.0.iter().find(|(known, _)| *known == place) {
+                match self.0.iter().find(|(candidate, _)| *candidate == place) {
                     Some((_, types)) if *types != row.types => return false,
                     Some(_) => {}
                     None => self.0.push((place, row.types.clone())),

@@ -20,11 +20,11 @@ pub(super) fn to_jsonb(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     write_value(*of, value, call.session, &mut text).map(|()| Value::Text(text))
 }
 
-fn write_value(of: u32, value: &Value, session: &dyn Session, out: &mut String) -> Result<()> {
-    match (of, value) {
+fn write_value(type_oid: u32, value: &Value, session: &dyn Session, out: &mut String) -> Result<()> {
+    match (type_oid, value) {
         (oid::JSONB, Value::Text(text)) => out.push_str(text),
         (oid::TEXT | oid::VARCHAR, Value::Text(text)) => write_string(text, out),
-        (_, Value::Record(row)) if let Some(keys) = sorted_keys(of, row, session) => {
+        (_, Value::Record(row)) if let Some(keys) = sorted_keys(type_oid, row, session) => {
             out.reserve(super::value_bytes(value));
             out.push('{');
             for (number, (at, key)) in keys.into_iter().enumerate() {
@@ -39,21 +39,21 @@ fn write_value(of: u32, value: &Value, session: &dyn Session, out: &mut String) 
         // with `jsonb_in`.
         (_, Value::Text(_) | Value::Float4(_) | Value::Float8(_) | Value::Array(_) | Value::Record(_)) => {
             let mut json = String::new();
-            rupg_func::json_value(of, value, false, session, &mut json)?;
+            rupg_func::json_value(type_oid, value, false, session, &mut json)?;
             out.push_str(&rupg_types::jsonb_in(&json)?);
         }
-        _ => rupg_func::json_value(of, value, false, session, out)?,
+        _ => rupg_func::json_value(type_oid, value, false, session, out)?,
     }
     Ok(())
 }
 
 /// Returns the position and name of each field of a row, sorted like `jsonb` keys: by length, then by bytes. If several
 /// fields have the same name, only the last is returned.
-fn sorted_keys<'a>(of: u32, row: &'a Record, session: &'a dyn Session) -> Option<Vec<(usize, &'a str)>> {
+fn sorted_keys<'a>(type_oid: u32, row: &'a Record, session: &'a dyn Session) -> Option<Vec<(usize, &'a str)>> {
     let mut keys: Vec<_> = match &row.names {
         Some(names) => names.iter().map(String::as_str).enumerate().collect(),
         None => {
-            let columns = &session.catalog()?.relation(builtin::type_by_oid(of)?.relid)?.columns;
+            let columns = &session.catalog()?.relation(builtin::type_by_oid(type_oid)?.relid)?.columns;
             columns.iter().filter(|column| !column.dropped).map(|column| column.name.as_str()).enumerate().collect()
         }
     };

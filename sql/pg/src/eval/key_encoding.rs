@@ -93,7 +93,8 @@ fn has_stable_fields(value: &Value) -> bool {
     let has_stable_bounds = |range: &Range| has_stable_fields(&range.lower) && has_stable_fields(&range.upper);
     match value {
         Value::Record(row) => {
-            row.types.iter().all(|of| KeyEncoding::of(*of).is_stable()) && row.values.iter().all(has_stable_fields)
+            row.types.iter().all(|type_oid| KeyEncoding::of(*type_oid).is_stable())
+                && row.values.iter().all(has_stable_fields)
         }
         Value::Array(array) => array.values.iter().flatten().all(has_stable_fields),
         Value::Range(range) => has_stable_bounds(range),
@@ -105,15 +106,15 @@ fn has_stable_fields(value: &Value) -> bool {
 /// Returns true if stored keys of this type, each a [`key_prefix`] followed by the binary format, always sort in SQL
 /// order. This is false for `tsquery`, for example, because equal values may have different keys.
 pub fn has_prefix_order(type_oid: u32, runtime: &Runtime<'_>) -> bool {
-    let of = rupg_func::base_type(type_oid);
-    let is_usable = KeyEncoding::of(type_oid).is_stable() && of != oid::TSQUERY;
-    let Some(row) = builtin::type_by_oid(of).filter(|_| is_usable) else { return false };
+    let base_oid = rupg_func::base_type(type_oid);
+    let is_usable = KeyEncoding::of(type_oid).is_stable() && base_oid != oid::TSQUERY;
+    let Some(row) = builtin::type_by_oid(base_oid).filter(|_| is_usable) else { return false };
     if row.kind == b'c' {
-        let fields = rupg_analyze::row_type_fields(runtime, of);
+        let fields = rupg_analyze::row_type_fields(runtime, base_oid);
         // A dropped attribute has the type 0.
         return fields.is_some_and(|all| all.iter().all(|(_, of, _)| *of == 0 || has_prefix_order(*of, runtime)));
     }
-    let inner = builtin::range_subtype(of).or_else(|| builtin::multirange_range(of)).unwrap_or(row.elem);
+    let inner = builtin::range_subtype(base_oid).or_else(|| builtin::multirange_range(base_oid)).unwrap_or(row.elem);
     inner == 0 || has_prefix_order(inner, runtime)
 }
 

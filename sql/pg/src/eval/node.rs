@@ -39,8 +39,8 @@ impl<'a> Scope<'a> {
     where
         T: Any + Clone + Send + Sync,
     {
-        if let Some(known) = self.environment.memo().and_then(|memo| memo.get::<T>(key)) {
-            return Ok(known.clone());
+        if let Some(cached) = self.environment.memo().and_then(|memo| memo.get::<T>(key)) {
+            return Ok(cached.clone());
         }
         let value = compute(self)?;
         if let Some(memo) = self.environment.memo() {
@@ -145,6 +145,6 @@ pub(super) fn values(nodes: &[Node], scope: &mut Scope<'_>) -> Result<Vec<Value>
 
 /// Builds the internal error for an expression that the analyser or the planner should have rejected.
 #[cold]
-pub(super) fn malformed(what: &str) -> Error {
-    Error::internal(format!("an expression has {what}"))
+pub(super) fn malformed(description: &str) -> Error {
+    Error::internal(format!("an expression has {description}"))
 }

@@ -151,9 +151,9 @@ impl<'a> Predicate<'a> {
         let (mut first, mut values) = (None, Vec::new());
         for arm in arms {
             let Predicate { subject, class, test } = Self::of(arm, reads_row)?;
-            let known = *first.get_or_insert((subject, class));
+            let first_subject = *first.get_or_insert((subject, class));
             match test {
-                _ if known.1 != class || !is_same(known.0, subject) => return None,
+                _ if first_subject.1 != class || !is_same(first_subject.0, subject) => return None,
                 Test::Compare(Strategy::Equal, value) => values.push(value),
                 Test::OneOf(more) => values.extend(more),
                 _ => return None,
@@ -186,7 +186,7 @@ pub fn has_parameter(expr: &Expr) -> bool {
 /// Returns the flattened operands of an AND or OR. Any other expression is its own only operand.
 pub fn operands(operator: BoolOp, expr: &Expr) -> Vec<&Expr> {
     match &expr.kind {
-        ExprKind::Bool(own, parts) if *own == operator => {
+        ExprKind::Bool(own_kind, parts) if *own_kind == operator => {
             parts.iter().flat_map(|part| operands(operator, part)).collect()
         }
         _ => vec![expr],

@@ -41,7 +41,8 @@ pub(super) fn is_match(subject: &str, pattern: &str, ignores_case: bool) -> Opti
         return None;
     }
     PATTERNS.with_borrow_mut(|patterns| {
-        let Some(cached) = patterns.iter_mut().find(|own| own.text == pattern && own.ignores_case == ignores_case)
+        let Some(cached) =
+            patterns.iter_mut().find(|candidate| candidate.text == pattern && candidate.ignores_case == ignores_case)
         else {
             patterns.truncate(CACHED_PATTERNS - 1);
             patterns.push_front(CachedPattern { text: pattern.to_owned(), ignores_case, uses: 1, regex: None });

@@ -55,7 +55,7 @@ impl SetCall {
         let is_scalar = matches!(columns, [only] if only.ty == expr.ty);
         // A function's rows already have the types of its columns.
         let returns_any_row = !is_scalar && expr.ty == oid::RECORD && !matches!(expr.kind, ExprKind::Func(_));
-        let field = |own: &Column| Field { name: String::new(), oid: rupg_func::base_type(own.ty), type_mod: -1 };
+        let field = |column: &Column| Field { name: String::new(), oid: rupg_func::base_type(column.ty), type_mod: -1 };
         let checked_columns = returns_any_row.then(|| columns.iter().map(field).collect());
         let width = (!is_scalar).then_some(columns.len());
         SetCall { program: LazyProgram::new(expr), width, is_in_from: true, checked_columns }

@@ -112,7 +112,7 @@ impl SortOrder {
     /// Returns true if texts with different bytes may be equal in this order.
     #[inline]
     pub fn merges_texts(&self) -> bool {
-        self.collator.is_some_and(|own| !own.is_deterministic())
+        self.collator.is_some_and(|collator| !collator.is_deterministic())
     }
 
     #[inline]
@@ -136,12 +136,14 @@ impl SortOrder {
         bytes.push(1);
         let start = bytes.len();
         match (collator, self.encoding) {
-            (None, own) => own.write(value, bytes)?,
-            (Some(collator), own @ KeyEncoding::Jsonb) => own.write(&collator.keyed(value, TextForm::Jsonb), bytes)?,
-            (Some(collator), own @ KeyEncoding::BlankPadded) => {
-                own.write(&collator.keyed(value, TextForm::Padded), bytes)?
+            (None, encoding) => encoding.write(value, bytes)?,
+            (Some(collator), encoding @ KeyEncoding::Jsonb) => {
+                encoding.write(&collator.keyed(value, TextForm::Jsonb), bytes)?
             }
-            (Some(collator), own) => own.write(&collator.keyed(value, TextForm::Plain), bytes)?,
+            (Some(collator), encoding @ KeyEncoding::BlankPadded) => {
+                encoding.write(&collator.keyed(value, TextForm::Padded), bytes)?
+            }
+            (Some(collator), encoding) => encoding.write(&collator.keyed(value, TextForm::Plain), bytes)?,
         }
         if self.descending {
             bytes[start..].iter_mut().for_each(|byte| *byte = !*byte);

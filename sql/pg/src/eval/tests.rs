@@ -76,9 +76,9 @@ fn analyze(text: &str, types: Vec<u32>, runtime: &Runtime<'_>) -> Expr {
 }
 
 fn samples(name: &str, runtime: &Runtime<'_>) -> (u32, Vec<Value>) {
-    let of = analyze(&format!("NULL::{name}"), Vec::new(), runtime).ty;
-    let texts = SAMPLES.iter().find(|(known, _)| *known == name).unwrap().1.split(';');
-    (of, texts.map(|text| rupg_func::input(of, text, -1, runtime).unwrap()).chain([Value::Null]).collect())
+    let type_oid = analyze(&format!("NULL::{name}"), Vec::new(), runtime).ty;
+    let texts = SAMPLES.iter().find(|(candidate, _)| *candidate == name).unwrap().1.split(';');
+    (type_oid, texts.map(|text| rupg_func::input(type_oid, text, -1, runtime).unwrap()).chain([Value::Null]).collect())
 }
 
 fn by_rupg(expr: &Expr, parameters: &[Value], runtime: &Runtime<'_>) -> Result<Value> {
@@ -99,13 +99,17 @@ fn compare(signature: &str, expressions: &str, runtime: &Runtime<'_>) {
     let rows = values.iter().fold(vec![Vec::new()], |rows, column| {
         rows.iter().flat_map(|row| column.chunks(1).map(move |value| [&row[..], value].concat())).collect()
     });
-    let shown =
+    let describe =
         |result: Result<Value>| format!("{:?}", result.map_err(|error| (error.state(), error.message().to_owned())));
     for text in expressions.split(';') {
         let scalar = Scalar::new(analyze(text, types.clone(), runtime));
         for row in &rows {
             let ours = scalar.eval(&mut RowEnvironment::new(&[], row, runtime));
-            assert_eq!(shown(ours), shown(by_rupg(scalar.expr(), row, runtime)), "{text} over {signature}: {row:?}");
+            assert_eq!(
+                describe(ours),
+                describe(by_rupg(scalar.expr(), row, runtime)),
+                "{text} over {signature}: {row:?}"
+            );
         }
     }
 }

@@ -154,8 +154,8 @@ impl Reader<'_> {
         Error::new(SqlState::SYNTAX_ERROR, near.unwrap_or_else(|| "Unexpected end of string".to_owned()))
     }
 
-    fn take(&mut self, wanted: char) -> Result<()> {
-        self.rest.next_if_eq(&wanted).map(drop).ok_or_else(|| self.unexpected())
+    fn take(&mut self, expected: char) -> Result<()> {
+        self.rest.next_if_eq(&expected).map(drop).ok_or_else(|| self.unexpected())
     }
 
     /// Reads a key or a value. It is either double-quoted, or ends before whitespace or the character `end`.
@@ -289,7 +289,7 @@ fn from_arrays(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 /// Converts an hstore to JSON. With `loose`, `t` and `f` become booleans, and valid JSON numbers become numbers.
-fn json(arguments: &[Value], gives: u32, loose: bool) -> Result<Value> {
+fn json(arguments: &[Value], result_type: u32, loose: bool) -> Result<Value> {
     let quoted = |text: &str| {
         let mut out = String::new();
         rupg_types::json_escape(text, &mut out);
@@ -308,7 +308,7 @@ fn json(arguments: &[Value], gives: u32, loose: bool) -> Result<Value> {
         format!("{}: {value}", quoted(key))
     };
     let object = format!("{{{}}}", pairs(arguments, 0)?.iter().map(pair).collect::<Vec<_>>().join(", "));
-    Ok(Value::Text(if gives == oid::JSONB { rupg_types::jsonb_in(&object)? } else { object }))
+    Ok(Value::Text(if result_type == oid::JSONB { rupg_types::jsonb_in(&object)? } else { object }))
 }
 
 /// Returns the first argument as a row, with the name and type modifier of each field. NULL yields a row of NULLs.
@@ -316,7 +316,8 @@ fn json(arguments: &[Value], gives: u32, loose: bool) -> Result<Value> {
 fn row(call: &Call<'_>, arguments: &[Value]) -> Result<(Record, Vec<(String, i32)>)> {
     let of = call.args.first().and_then(|of| builtin::type_by_oid(rupg_func::base_type(*of)));
     let relation = of.and_then(|of| call.session.catalog()?.relation(of.relid));
-    let columns: Vec<_> = relation.iter().flat_map(|known| &known.columns).filter(|column| !column.dropped).collect();
+    let columns: Vec<_> =
+        relation.iter().flat_map(|relation| &relation.columns).filter(|column| !column.dropped).collect();
     let record = match (arguments.first(), relation) {
         (Some(Value::Record(record)), _) => Record::clone(record),
         (_, Some(_)) => Record::new(columns.iter().map(|column| column.ty).collect(), vec![Value::Null; columns.len()]),
@@ -334,8 +335,8 @@ fn from_record(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let ((record, fields), mut pairs) = (row(call, arguments)?, Pairs::default());
     for ((of, value), (name, _)) in record.types.iter().zip(&record.values).zip(fields) {
         let (mut out, value) = (Vec::new(), object_names::printable(*of, value, call.session));
-        let shown = (!value.is_null()).then(|| rupg_func::output(*of, &value, call.session, &mut out)).transpose()?;
-        pairs.add(name, shown.map(|()| String::from_utf8_lossy(&out).into_owned()));
+        let output = (!value.is_null()).then(|| rupg_func::output(*of, &value, call.session, &mut out)).transpose()?;
+        pairs.add(name, output.map(|()| String::from_utf8_lossy(&out).into_owned()));
     }
     Ok(pairs.value())
 }

@@ -86,12 +86,12 @@ pub static ALL: [Extension; 12] = [
 
 /// Returns the extension with this name.
 pub fn named(name: &str) -> Option<&'static Extension> {
-    ALL.iter().find(|known| known.name == name)
+    ALL.iter().find(|extension| extension.name == name)
 }
 
 /// Returns the `pg_am.oid` of an extension's index access method.
 pub fn access_method(name: &str) -> Option<u32> {
-    ALL.iter().flat_map(|extension| extension.methods).find(|(known, _)| *known == name).map(|(_, oid)| *oid)
+    ALL.iter().flat_map(|extension| extension.methods).find(|(candidate, _)| *candidate == name).map(|(_, oid)| *oid)
 }
 
 impl Extension {
@@ -115,7 +115,7 @@ impl Extension {
 
 /// Returns the default of an extension's setting, or `None` if no extension has this setting.
 pub fn default_setting(name: &str) -> Option<&'static str> {
-    settings().find(|(known, _)| *known == name).map(|(_, default)| default)
+    settings().find(|(candidate, _)| *candidate == name).map(|(_, default)| default)
 }
 
 /// Returns the name and the default of each setting of the extensions.
@@ -126,8 +126,8 @@ pub fn settings() -> impl Iterator<Item = (&'static str, &'static str)> {
 /// Rows of `pg_available_extensions()`: name, version, location, comment.
 pub(crate) fn available() -> Vec<Value> {
     let types = vec![oid::NAME, oid::TEXT, oid::TEXT, oid::TEXT];
-    let known = ALL.iter().map(|known| (known.name, known.version, known.comment));
-    let rows = known.chain([("plpgsql", "1.0", "PL/pgSQL procedural language")]);
+    let extensions = ALL.iter().map(|extension| (extension.name, extension.version, extension.comment));
+    let rows = extensions.chain([("plpgsql", "1.0", "PL/pgSQL procedural language")]);
     let row = |(name, version, comment)| {
         let values = [name, version, "$system", comment].map(Value::text);
         Value::Record(Box::new(Record::new(types.clone(), values.to_vec())))
@@ -185,9 +185,9 @@ fn word(option: &DefElem) -> Option<String> {
     }
 }
 
-fn option_word(options: &[Option<Node>], wanted: &str) -> Option<String> {
+fn option_word(options: &[Option<Node>], option_name: &str) -> Option<String> {
     options.iter().flatten().find_map(|option| match option {
-        Node::DefElem(option) if option.defname.as_deref() == Some(wanted) => word(option),
+        Node::DefElem(option) if option.defname.as_deref() == Some(option_name) => word(option),
         _ => None,
     })
 }
@@ -301,20 +301,20 @@ impl LinkedMember {
             Member::Function { library, symbol } => (library, symbol),
             Member::Type(base) => return base_type::catalog::install(citext::variant(base, rules), catalog),
             Member::OperatorClass { method } => {
-                let made = catalog.opclasses().find(|class| object_of(class.oid) == object_of(catalog.next_oid()));
-                let made = made.map(|class| (class.oid, class.family));
-                let (class, family) = made.ok_or_else(|| Error::internal("an operator class was not made"))?;
+                let class = catalog.opclasses().find(|class| object_of(class.oid) == object_of(catalog.next_oid()));
+                let class = class.map(|class| (class.oid, class.family));
+                let (class, family) = class.ok_or_else(|| Error::internal("an operator class was not made"))?;
                 catalog.alter_opclass(class, |class| class.method = method);
                 catalog.alter_opfamily(family, |family| family.method = method);
                 return Ok(());
             }
         };
-        let made = catalog.functions().find(|function| function.src == STAND_IN).cloned();
-        let made = made.ok_or_else(|| Error::internal(format!("the function {symbol} was not made")))?;
+        let function = catalog.functions().find(|function| function.src == STAND_IN).cloned();
+        let function = function.ok_or_else(|| Error::internal(format!("the function {symbol} was not made")))?;
         // A function that takes a `regdictionary` first, such as `unaccent`, needs a dictionary to name. So also create
         // a text search dictionary and its template with the function's name.
-        if made.argtypes.first() == Some(&oid::REGDICTIONARY) {
-            let (name, namespace, owner) = (made.name, made.namespace, made.owner);
+        if function.argtypes.first() == Some(&oid::REGDICTIONARY) {
+            let (name, namespace, owner) = (function.name, function.namespace, function.owner);
             let (template, options) = (catalog.next_oid() + 1, Some(unaccent::OPTIONS.to_owned()));
             catalog.create_ts_dictionary(TsDictionary {
                 oid: 0,
@@ -324,9 +324,9 @@ impl LinkedMember {
                 template,
                 options,
             })?;
-            catalog.create_ts_template(TsTemplate { oid: 0, name, namespace, init: 0, lexize: made.oid })?;
+            catalog.create_ts_template(TsTemplate { oid: 0, name, namespace, init: 0, lexize: function.oid })?;
         }
-        catalog.alter_function(made.oid, |function| {
+        catalog.alter_function(function.oid, |function| {
             (function.lang, function.src, function.bin) = (C, symbol, library);
         })
     }
@@ -353,7 +353,7 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Optio
 
 fn computed(symbol: &str, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let mut all = base_type::runtime::FUNCTIONS.iter().chain(ALL.iter().flat_map(|extension| extension.functions));
-    if let Some((_, body)) = all.find(|(known, _)| *known == symbol) {
+    if let Some((_, body)) = all.find(|(candidate, _)| *candidate == symbol) {
         return body(call, arguments);
     }
     let distance = distance(symbol).ok_or_else(|| not_yet(&format!("the function {symbol}")))?;
@@ -365,7 +365,10 @@ fn computed(symbol: &str, call: &Call<'_>, arguments: &[Value]) -> Result<Value>
 
 /// Returns the distance function with this symbol (`pg_proc.prosrc`), or `None` for any other function.
 pub fn distance(symbol: &str) -> Option<Distance> {
-    ALL.iter().flat_map(|extension| extension.distances).find(|(known, _)| *known == symbol).map(|(_, body)| *body)
+    ALL.iter()
+        .flat_map(|extension| extension.distances)
+        .find(|(candidate, _)| *candidate == symbol)
+        .map(|(_, body)| *body)
 }
 
 /// Builds a one-dimensional array.
@@ -404,7 +407,7 @@ mod tests {
         // Give each extension its own range of object ids, because the oids of their types stay registered for the
         // whole process. Skip `pg_stat_statements`, whose view needs a running cluster.
         for (first, extension) in
-            (1000..).step_by(200).zip(ALL.iter().filter(|known| known.name != "pg_stat_statements"))
+            (1000..).step_by(200).zip(ALL.iter().filter(|candidate| candidate.name != "pg_stat_statements"))
         {
             let (mut names, mut found) = (AnalyzerCatalog::new(), Vec::new());
             for (id, parsed) in (first..).zip(extension.statements().unwrap()) {
@@ -416,7 +419,11 @@ mod tests {
                 }
             }
             for (function, _) in extension.functions {
-                assert!(found.iter().any(|known| known == function), "{} has no function {function}", extension.name);
+                assert!(
+                    found.iter().any(|candidate| candidate == function),
+                    "{} has no function {function}",
+                    extension.name
+                );
             }
         }
     }

@@ -19,17 +19,18 @@ const ALIASES: [u32; 3] = [oid::REGCLASS, oid::REGOPERATOR, oid::REGOPER];
 const ALIAS_ARRAYS: [u32; 3] = [oid::REGCLASS_ARRAY, oid::REGOPERATOR_ARRAY, oid::REGOPER_ARRAY];
 
 /// Returns `of` if it is one of the three types, or its base type if it is a domain over one.
-pub(crate) fn alias_type(of: u32) -> Option<u32> {
-    Some(if of < FIRST_NORMAL_OID { of } else { base_type(of) }).filter(|of| ALIASES.contains(of))
+pub(crate) fn alias_type(type_oid: u32) -> Option<u32> {
+    Some(if type_oid < FIRST_NORMAL_OID { type_oid } else { base_type(type_oid) }).filter(|of| ALIASES.contains(of))
 }
 
 /// Returns whether a value of the type `of` is of one of the three types, or has one as an element or a field.
-pub(crate) fn occur_in_type(of: u32, catalog: Option<&Catalog>) -> bool {
-    if of < FIRST_NORMAL_OID {
-        return ALIASES.contains(&of) || ALIAS_ARRAYS.contains(&of);
+pub(crate) fn occur_in_type(type_oid: u32, catalog: Option<&Catalog>) -> bool {
+    if type_oid < FIRST_NORMAL_OID {
+        return ALIASES.contains(&type_oid) || ALIAS_ARRAYS.contains(&type_oid);
     }
-    let Some(row) = catalog.and_then(|catalog| catalog.type_by_oid(of)) else { return false };
-    let columns = catalog.and_then(|catalog| catalog.relation(row.relation)).into_iter().flat_map(|own| &own.columns);
+    let Some(row) = catalog.and_then(|catalog| catalog.type_by_oid(type_oid)) else { return false };
+    let columns =
+        catalog.and_then(|catalog| catalog.relation(row.relation)).into_iter().flat_map(|relation| &relation.columns);
     let fields = columns.filter(|column| !column.dropped).map(|column| column.ty);
     let mut inner = fields.chain([row.element]).chain(row.domain.as_ref().map(|domain| domain.base));
     inner.any(|of| occur_in_type(of, catalog))
@@ -37,13 +38,15 @@ pub(crate) fn occur_in_type(of: u32, catalog: Option<&Catalog>) -> bool {
 
 /// Returns whether `value` is an oid of one of the three types, or has one as an element or a field.
 #[inline]
-pub(crate) fn occur_in(of: u32, value: &Value) -> bool {
+pub(crate) fn occur_in(type_oid: u32, value: &Value) -> bool {
     match value {
-        Value::Oid(object) => alias_type(of).is_some() || (of == oid::REGTYPE && *object >= FIRST_NORMAL_OID),
+        Value::Oid(object) => {
+            alias_type(type_oid).is_some() || (type_oid == oid::REGTYPE && *object >= FIRST_NORMAL_OID)
+        }
         Value::Array(array) => {
             let items = array.values.iter().flatten();
             let mut items = items.take_while(|item| matches!(item, Value::Oid(_) | Value::Record(_) | Value::Array(_)));
-            items.any(|item| occur_in(element(base_type(of)), item))
+            items.any(|item| occur_in(element(base_type(type_oid)), item))
         }
         Value::Record(row) => row.types.iter().zip(&row.values).any(|(of, field)| occur_in(*of, field)),
         _ => false,
@@ -51,8 +54,8 @@ pub(crate) fn occur_in(of: u32, value: &Value) -> bool {
 }
 
 /// Corrects `parsed`, the rupg library's result for the input `text`, if `of` is one of the three types.
-pub(crate) fn input(of: u32, text: &str, parsed: Result<Value>, session: &dyn Session) -> Result<Value> {
-    match alias_type(of) {
+pub(crate) fn input(type_oid: u32, text: &str, parsed: Result<Value>, session: &dyn Session) -> Result<Value> {
+    match alias_type(type_oid) {
         Some(oid::REGCLASS) => regclass::input(text, parsed, session),
         Some(of) => regoperator::input(of, text, parsed, session),
         None => parsed,
@@ -62,12 +65,12 @@ pub(crate) fn input(of: u32, text: &str, parsed: Result<Value>, session: &dyn Se
 /// Returns `value` with a name in place of each oid that the rupg library would show wrongly. The result is good only
 /// for formatting as the type `of`.
 #[inline]
-pub(crate) fn printable<'v>(of: u32, value: &'v Value, session: &dyn Session) -> Cow<'v, Value> {
-    if !occur_in(of, value) {
+pub(crate) fn printable<'v>(type_oid: u32, value: &'v Value, session: &dyn Session) -> Cow<'v, Value> {
+    if !occur_in(type_oid, value) {
         return Cow::Borrowed(value);
     }
     let mut value = value.clone();
-    substitute(of, &mut value, session);
+    substitute(type_oid, &mut value, session);
     Cow::Owned(value)
 }
 
@@ -78,20 +81,20 @@ pub(crate) fn printable_arguments(types: &[u32], arguments: &[Value], session: &
     typed().any(|(of, value)| occur_in(*of, value)).then(|| changed.collect())
 }
 
-fn substitute(of: u32, value: &mut Value, session: &dyn Session) {
+fn substitute(type_oid: u32, value: &mut Value, session: &dyn Session) {
     match value {
         Value::Oid(object) => {
-            let name = alias_type(of).and_then(|of| match of {
+            let name = alias_type(type_oid).and_then(|of| match of {
                 oid::REGCLASS => regclass::output(*object, session),
                 _ => regoperator::output(of, *object, session),
             });
-            let row_type = || regclass::row_type_name(*object, session).filter(|_| of == oid::REGTYPE);
+            let row_type = || regclass::row_type_name(*object, session).filter(|_| type_oid == oid::REGTYPE);
             if let Some(name) = name.or_else(row_type) {
                 *value = Value::Text(name);
             }
         }
         Value::Array(array) => {
-            let of = element(base_type(of));
+            let of = element(base_type(type_oid));
             array.values.iter_mut().flatten().for_each(|item| substitute(of, item, session));
         }
         Value::Record(row) => {

@@ -268,8 +268,8 @@ mod tests {
         };
         assert_eq!(of("word", "two words"), [0.363_636_37, 0.8, 0.571_428_6]);
         assert_eq!(of("", "a"), [0.0; 3]);
-        let shown: Vec<String> = set("Cat 9é", LetterRules::Unicode).into_iter().map(shown).collect();
-        assert_eq!(shown, ["0xb8ca58", "0xcc9b12", "  9", "  c", " ca", "at ", "cat"]);
+        let texts: Vec<String> = set("Cat 9é", LetterRules::Unicode).into_iter().map(shown).collect();
+        assert_eq!(texts, ["0xb8ca58", "0xcc9b12", "  9", "  c", " ca", "at ", "cat"]);
         assert_eq!(of("жук", "жуки бегут")[1], 0.75);
     }
 }

@@ -134,15 +134,19 @@ fn push_element(element: f32, out: &mut Vec<u8>) {
     out.extend_from_slice(text.strip_suffix(".0").unwrap_or(text).as_bytes());
 }
 
-fn fit(count: usize, wanted: i32) -> Result<()> {
-    if count == wanted as usize { Ok(()) } else { Err(bad_data(format!("expected {wanted} dimensions, not {count}"))) }
+fn fit(count: usize, dimensions: i32) -> Result<()> {
+    if count == dimensions as usize {
+        Ok(())
+    } else {
+        Err(bad_data(format!("expected {dimensions} dimensions, not {count}")))
+    }
 }
 
 impl Precision {
     /// Returns the precision of `vector`, `halfvec` or a domain over one of them; `None` for any other type.
     pub(super) fn of_type(type_oid: u32) -> Option<Self> {
         let (_, base) = base_type::below(type_oid)?;
-        [Single, Half].into_iter().find(|known| known.name() == base.name)
+        [Single, Half].into_iter().find(|candidate| candidate.name() == base.name)
     }
 
     /// The name of the type.
@@ -162,8 +166,8 @@ impl Precision {
         if self == Half { f16::from_f32(element).to_f32() } else { element }
     }
 
-    fn too_large(self, shown: &str) -> Error {
-        out_of_range(format!("\"{shown}\" is out of range for type {}", self.name()))
+    fn too_large(self, text: &str) -> Error {
+        out_of_range(format!("\"{text}\" is out of range for type {}", self.name()))
     }
 
     fn check_modifier(self, dimensions: i32) -> Result<()> {
@@ -252,8 +256,8 @@ impl Precision {
         Ok(out)
     }
 
-    fn cast_array(self, given: &Value) -> Result<Value> {
-        let Value::Array(array) = given else { return Ok(Value::Null) };
+    fn cast_array(self, argument: &Value) -> Result<Value> {
+        let Value::Array(array) = argument else { return Ok(Value::Null) };
         if array.dims.len() > 1 {
             return Err(bad_data("array must be 1-D"));
         }
@@ -290,7 +294,8 @@ pub(crate) fn missing_type(error: &Error) -> Option<&'static str> {
 
 /// If the analyser has raised `error` because FlareDB lacks a part of pgvector, returns the name of that part.
 pub(super) fn missing_feature(error: &Error) -> Option<&'static str> {
-    let names = |of: Precision| error.message().split([' ', '.', '(', ')', ',']).any(|word| word == of.name());
+    let names =
+        |precision: Precision| error.message().split([' ', '.', '(', ')', ',']).any(|word| word == precision.name());
     // An error without a position comes from the input of `regtype`, by which clients look for optional types.
     if error.position().is_some()
         && let Some(missing) = missing_type(error)
@@ -348,16 +353,16 @@ fn norm(elements: &[f32]) -> f64 {
 
 /// Combines two vectors element by element. `operation` also returns whether a result of zero is an underflow.
 fn combined(call: &Call<'_>, arguments: &[Value], operation: fn(f32, f32) -> (f32, bool)) -> Result<Value> {
-    let of = result_precision(call);
+    let precision = result_precision(call);
     let element = |(a, b)| {
         let (result, cannot_be_zero) = operation(a, b);
-        match of.round(result) {
+        match precision.round(result) {
             huge if huge.is_infinite() => Err(out_of_range("value out of range: overflow")),
             tiny if tiny == 0.0 && cannot_be_zero => Err(out_of_range("value out of range: underflow")),
             result => Ok(result),
         }
     };
-    let (left, right) = of.paired(elements(arguments, 0)?, elements(arguments, 1)?)?;
+    let (left, right) = precision.paired(elements(arguments, 0)?, elements(arguments, 1)?)?;
     value(call, left.into_iter().zip(right).map(element).collect::<Result<Vec<_>>>()?)
 }
 
@@ -409,10 +414,10 @@ mod tests {
         let spread = (5e-5_f32.to_bits()..2e6_f32.to_bits()).step_by(9973).map(f32::from_bits);
         let ties = (0..4096).map(|step| 262_144.0 + step as f32 / 32.0);
         for element in spread.chain(ties).chain([1e-4, 1e6, -1.0, 100_000.0, -0.0]) {
-            let (mut own, mut expected) = (Vec::new(), Vec::new());
-            push_element(element, &mut own);
+            let (mut actual, mut expected) = (Vec::new(), Vec::new());
+            push_element(element, &mut actual);
             rupg_types::float4_out(element, 1, &mut expected);
-            assert_eq!(own, expected, "{element}");
+            assert_eq!(actual, expected, "{element}");
         }
     }
 }

@@ -249,12 +249,13 @@ fn default_class(method: &str) -> Option<&'static str> {
 /// Resolves the operator class of a key whose type is `of`.
 fn operator_class(
     VectorIndexClauses { method, class, .. }: VectorIndexClauses<'_>,
-    of: Option<VectorType>,
+    vector_type: Option<VectorType>,
     type_name: &str,
 ) -> Result<(VectorType, Metric)> {
-    let undefined =
-        |what: String| Error::new(SqlState::UNDEFINED_OBJECT, format!("{what} for access method \"{method}\""));
-    let name = match class.or(default_class(method).filter(|_| of == Some(VectorType::Vector))) {
+    let undefined = |description: String| {
+        Error::new(SqlState::UNDEFINED_OBJECT, format!("{description} for access method \"{method}\""))
+    };
+    let name = match class.or(default_class(method).filter(|_| vector_type == Some(VectorType::Vector))) {
         Some(name) => name,
         None => {
             let hint = "You must specify an operator class for the index or define a default operator class for the \
@@ -268,7 +269,7 @@ fn operator_class(
     };
     let mut all = TYPES.into_iter().flat_map(|of| METRICS.map(|metric| (of, metric))).filter(exists);
     match all.find(|(of, metric)| format!("{}_{}_ops", of.name(), metric.names().0) == name) {
-        Some(found) if Some(found.0) == of => Ok(found),
+        Some(found) if Some(found.0) == vector_type => Ok(found),
         Some(_) => {
             let message = format!("operator class \"{name}\" does not accept data type {type_name}");
             Err(Error::new(SqlState::DATATYPE_MISMATCH, message))

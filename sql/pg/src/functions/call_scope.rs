@@ -108,7 +108,8 @@ impl CallScope {
 
     /// Returns the oid of the table whose columns the transition table with this name has.
     pub(crate) fn transition_relation(&self, name: &str) -> Option<u32> {
-        let find = |tables: &Vec<TransitionTable>| tables.iter().find(|it| it.name == name).map(|it| it.relation);
+        let find =
+            |tables: &Vec<TransitionTable>| tables.iter().find(|table| table.name == name).map(|table| table.relation);
         find(&self.tables).or_else(|| ANALYSED_TABLES.with_borrow(find))
     }
 

@@ -93,18 +93,18 @@ fn measure(call: &Call<'_>, arguments: &[Value], size: fn(u32, &Value) -> Result
     }
 }
 
-fn unsupported(of: u32) -> rupg_common::Error {
-    not_yet(&format!("pg_column_size of type {}", rupg_analyze::types::name(of)))
+fn unsupported(type_oid: u32) -> rupg_common::Error {
+    not_yet(&format!("pg_column_size of type {}", rupg_analyze::types::name(type_oid)))
 }
 
 /// Returns the base type of `of`. Fails with 0A000 for an extension's type that is not stored as its text.
-fn type_of(of: u32) -> Result<&'static TypeRow> {
-    let is_known = base_type::below(of).is_none_or(|(_, own)| own.is_text);
-    builtin::type_by_oid(rupg_func::base_type(of)).filter(|_| is_known).ok_or_else(|| unsupported(of))
+fn type_of(type_oid: u32) -> Result<&'static TypeRow> {
+    let is_known = base_type::below(type_oid).is_none_or(|(_, base_type)| base_type.is_text);
+    builtin::type_by_oid(rupg_func::base_type(type_oid)).filter(|_| is_known).ok_or_else(|| unsupported(type_oid))
 }
 
-fn alignment(of: &TypeRow) -> usize {
-    match of.align {
+fn alignment(type_row: &TypeRow) -> usize {
+    match type_row.align {
         b'd' => 8,
         b'i' => 4,
         b's' => 2,
@@ -113,26 +113,26 @@ fn alignment(of: &TypeRow) -> usize {
 }
 
 /// Returns the offset at which a row's field ends, if the previous one ends at `offset`.
-fn append_field(offset: usize, of: u32, value: &Value) -> Result<usize> {
+fn append_field(offset: usize, type_oid: u32, value: &Value) -> Result<usize> {
     if value.is_null() {
         return Ok(offset);
     }
-    let of = type_of(of)?;
+    let of = type_of(type_oid)?;
     let size = size(of, value)?;
     let is_short = of.len == -1 && of.storage != b'p' && size - HEADER < MAX_SHORT;
     Ok(if is_short { offset + size - HEADER + 1 } else { offset.next_multiple_of(alignment(of)) + size })
 }
 
 /// Returns the size of a value that is not NULL, with a header of 4 bytes if its length varies.
-fn size(of: &TypeRow, value: &Value) -> Result<usize> {
-    if let Ok(fixed) = usize::try_from(of.len) {
+fn size(type_row: &TypeRow, value: &Value) -> Result<usize> {
+    if let Ok(fixed) = usize::try_from(type_row.len) {
         return Ok(fixed);
     }
     let sent = || {
         let mut out = Vec::new();
-        rupg_func::send(of.oid, value, &mut out).map(|()| out)
+        rupg_func::send(type_row.oid, value, &mut out).map(|()| out)
     };
-    Ok(match (of.oid, value) {
+    Ok(match (type_row.oid, value) {
         (oid::JSONB, Value::Text(text)) => jsonb_size(text)?,
         (oid::UNKNOWN | oid::CSTRING, Value::Text(text)) => text.len() + 1,
         (oid::TEXT | oid::VARCHAR | oid::BPCHAR | oid::JSON | oid::XML, Value::Text(text)) => HEADER + text.len(),
@@ -141,15 +141,15 @@ fn size(of: &TypeRow, value: &Value) -> Result<usize> {
         // The binary form has two bytes that are not stored: the address length, and whether it is a `cidr`.
         (oid::INET | oid::CIDR, _) => HEADER + sent()?.len() - 2,
         (oid::NUMERIC, _) => numeric_size(value)?,
-        (_, Value::Array(array)) => array_size(type_of(of.elem)?, array)?,
-        (_, Value::Range(range)) => range_size(of.oid, range)?,
+        (_, Value::Array(array)) => array_size(type_of(type_row.elem)?, array)?,
+        (_, Value::Range(range)) => range_size(type_row.oid, range)?,
         (_, Value::Record(row)) => {
             let bitmap = if row.values.iter().any(Value::is_null) { row.values.len().div_ceil(8) } else { 0 };
             let mut fields = row.types.iter().zip(&row.values);
             let header = (ROW_HEADER + bitmap).next_multiple_of(MAX_ALIGN);
             fields.try_fold(header, |offset, (of, value)| append_field(offset, *of, value))?
         }
-        _ => return Err(unsupported(of.oid)),
+        _ => return Err(unsupported(type_row.oid)),
     })
 }
 
@@ -172,8 +172,8 @@ fn array_size(element: &TypeRow, array: &Array<Value>) -> Result<usize> {
 }
 
 /// A range has its type's oid, its finite bounds, and a byte of flags.
-fn range_size(of: u32, range: &Range) -> Result<usize> {
-    let subtype = builtin::range_subtype(of).ok_or_else(|| unsupported(of))?;
+fn range_size(type_oid: u32, range: &Range) -> Result<usize> {
+    let subtype = builtin::range_subtype(type_oid).ok_or_else(|| unsupported(type_oid))?;
     let lower = append_field(HEADER + 4, subtype, &range.lower)?;
     Ok(append_field(lower, subtype, &range.upper)? + 1)
 }

@@ -32,5 +32,5 @@ pub(crate) fn combine(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     if (1..3).any(|at| merged[at].is_infinite() && !one[at].is_infinite() && !other[at].is_infinite()) {
         return Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow"));
     }
-    Ok(Value::Array(Box::new(Array::one(merged.into_iter().map(|own| Some(Value::Float8(own))).collect()))))
+    Ok(Value::Array(Box::new(Array::one(merged.into_iter().map(|moment| Some(Value::Float8(moment))).collect()))))
 }

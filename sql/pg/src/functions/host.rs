@@ -177,7 +177,7 @@ pub trait Host {
     /// Returns the context that the statement inherits from the functions and triggers that it runs in.
     fn call_scope(&self) -> &CallScope;
     /// Calls a function that the session implements. `types` are the argument types, and `gives` is the result type.
-    fn call(&self, name: &str, types: &[u32], arguments: &[Value], gives: u32) -> Result<Value>;
+    fn call(&self, name: &str, types: &[u32], arguments: &[Value], result_type: u32) -> Result<Value>;
     /// Calls a function that the session implements and that returns records. Returns the fields of each record.
     fn rows(&self, name: &str, _arguments: &[Value]) -> Result<Vec<Vec<Value>>> {
         refused(&format!("the function {name}"))
@@ -210,8 +210,8 @@ pub fn is_about_row(state: &str) -> bool {
 /// The host for expressions that are evaluated without a session. Requests that need a session fail with 0A000.
 pub struct NoHost;
 
-fn refused<T>(what: &str) -> Result<T> {
-    Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{what} in this place is not supported yet")))
+fn refused<T>(description: &str) -> Result<T> {
+    Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{description} in this place is not supported yet")))
 }
 
 impl Host for NoHost {

@@ -41,8 +41,8 @@ const CHARACTER_BYTES: i32 = 4;
 const DEFAULT_FRACTION: i32 = 6;
 const NO_FRACTION: i32 = 0xFFFF;
 
-fn characters(of: u32, modifier: i32) -> Option<i32> {
-    match of {
+fn characters(type_oid: u32, modifier: i32) -> Option<i32> {
+    match type_oid {
         _ if modifier == -1 => None,
         oid::BPCHAR | oid::VARCHAR => Some(modifier - 4),
         oid::BIT | oid::VARBIT => Some(modifier),
@@ -50,16 +50,16 @@ fn characters(of: u32, modifier: i32) -> Option<i32> {
     }
 }
 
-fn octets(of: u32, modifier: i32) -> Option<i32> {
-    match of {
+fn octets(type_oid: u32, modifier: i32) -> Option<i32> {
+    match type_oid {
         oid::TEXT | oid::BPCHAR | oid::VARCHAR if modifier == -1 => Some(TEXT_BYTES),
-        oid::BPCHAR | oid::VARCHAR => characters(of, modifier).map(|length| length * CHARACTER_BYTES),
+        oid::BPCHAR | oid::VARCHAR => characters(type_oid, modifier).map(|length| length * CHARACTER_BYTES),
         _ => None,
     }
 }
 
-fn precision(of: u32, modifier: i32) -> Option<i32> {
-    match of {
+fn precision(type_oid: u32, modifier: i32) -> Option<i32> {
+    match type_oid {
         oid::INT2 => Some(16),
         oid::INT4 => Some(32),
         oid::INT8 => Some(64),
@@ -70,24 +70,24 @@ fn precision(of: u32, modifier: i32) -> Option<i32> {
     }
 }
 
-fn radix(of: u32) -> Option<i32> {
-    match of {
+fn radix(type_oid: u32) -> Option<i32> {
+    match type_oid {
         oid::INT2 | oid::INT4 | oid::INT8 | oid::FLOAT4 | oid::FLOAT8 => Some(2),
         oid::NUMERIC => Some(10),
         _ => None,
     }
 }
 
-fn scale(of: u32, modifier: i32) -> Option<i32> {
-    match of {
+fn scale(type_oid: u32, modifier: i32) -> Option<i32> {
+    match type_oid {
         oid::INT2 | oid::INT4 | oid::INT8 => Some(0),
         oid::NUMERIC if modifier != -1 => Some((modifier - 4) & 0xFFFF),
         _ => None,
     }
 }
 
-fn fraction(of: u32, modifier: i32) -> Option<i32> {
-    match of {
+fn fraction(type_oid: u32, modifier: i32) -> Option<i32> {
+    match type_oid {
         oid::DATE => Some(0),
         oid::TIME | oid::TIMETZ | oid::TIMESTAMP | oid::TIMESTAMPTZ if modifier < 0 => Some(DEFAULT_FRACTION),
         oid::TIME | oid::TIMETZ | oid::TIMESTAMP | oid::TIMESTAMPTZ => Some(modifier),
@@ -98,9 +98,9 @@ fn fraction(of: u32, modifier: i32) -> Option<i32> {
 }
 
 /// Returns the field restriction of an interval type, such as `DAY TO SECOND(3)` for `interval day to second(3)`.
-fn interval_fields(of: u32, modifier: i32, session: &dyn Session) -> Option<String> {
-    let shown = (of == oid::INTERVAL).then(|| types::shown_with(of, modifier, session))?;
-    let rest = shown
+fn interval_fields(type_oid: u32, modifier: i32, session: &dyn Session) -> Option<String> {
+    let type_name = (type_oid == oid::INTERVAL).then(|| types::shown_with(type_oid, modifier, session))?;
+    let rest = type_name
         .strip_prefix("interval")?
         .trim_start_matches(|letter: char| "()".contains(letter) || letter.is_ascii_digit());
     rest.strip_prefix(' ').map(str::to_uppercase)
@@ -154,20 +154,24 @@ pub(crate) fn rows(offset: u32, lang: u32) -> impl Iterator<Item = ProcRow> {
         argnames: Some(&["", "x", "n"]),
         ..row(EXPAND_ARRAY, "_pg_expandarray", oid::RECORD)
     };
-    let of_columns = OF_COLUMNS.map(|(number, name, gives, _)| ProcRow {
+    let of_columns = OF_COLUMNS.map(|(number, name, result_type, _)| ProcRow {
         // The rupg library does not coerce the rows of system tables to `record`.
         argtypes: &[oid::ANY, oid::ANY],
         argnames: None,
-        ..row(number, name, gives)
+        ..row(number, name, result_type)
     });
-    OF_TYPES.into_iter().map(move |(number, name, gives, _)| row(number, name, gives)).chain(of_columns).chain([expand])
+    OF_TYPES
+        .into_iter()
+        .map(move |(number, name, result_type, _)| row(number, name, result_type))
+        .chain(of_columns)
+        .chain([expand])
 }
 
 /// Returns whether the oid is that of one of this module's functions.
 pub(crate) fn is_one(function: u32) -> bool {
     function == EXPAND_ARRAY
-        || OF_TYPES.iter().any(|(known, ..)| *known == function)
-        || OF_COLUMNS.iter().any(|(known, ..)| *known == function)
+        || OF_TYPES.iter().any(|(candidate, ..)| *candidate == function)
+        || OF_COLUMNS.iter().any(|(candidate, ..)| *candidate == function)
 }
 
 /// Calls one of this module's functions. Returns `None` for any other function.
@@ -181,10 +185,10 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Optio
         };
         return Some((1..).zip(&array.values).map(row).collect());
     }
-    if let Some((.., columns)) = OF_COLUMNS.iter().find(|(known, ..)| *known == function) {
+    if let Some((.., columns)) = OF_COLUMNS.iter().find(|(candidate, ..)| *candidate == function) {
         return Some(vec![through_domain(arguments, *columns).unwrap_or(Value::Null)]);
     }
-    let (.., value) = OF_TYPES.iter().find(|(known, ..)| *known == function)?;
+    let (.., value) = OF_TYPES.iter().find(|(candidate, ..)| *candidate == function)?;
     let [Value::Oid(of), Value::Int4(modifier)] = arguments else { return Some(vec![Value::Null]) };
     Some(vec![value(*of, *modifier, call.session).unwrap_or(Value::Null)])
 }
@@ -196,12 +200,12 @@ mod tests {
 
     #[test]
     fn values_are_those_of_postgresql() {
-        let of = |name: &str, of: u32, modifier: i32| {
-            let (number, ..) = OF_TYPES.iter().find(|(_, known, ..)| *known == name).unwrap();
+        let of = |name: &str, type_oid: u32, modifier: i32| {
+            let (number, ..) = OF_TYPES.iter().find(|(_, candidate, ..)| *candidate == name).unwrap();
             let session_snapshot = SessionSnapshot::default();
-            let session = Runtime::about(&session_snapshot, of);
+            let session = Runtime::about(&session_snapshot, type_oid);
             let by = Call { session: &session, args: &[], ret: 0, variadic: false, want: None };
-            call(*number, &by, &[Value::Oid(of), Value::Int4(modifier)]).unwrap().remove(0)
+            call(*number, &by, &[Value::Oid(type_oid), Value::Int4(modifier)]).unwrap().remove(0)
         };
         assert_eq!(of("_pg_char_max_length", oid::VARCHAR, 14), Value::Int4(10));
         assert_eq!(of("_pg_char_octet_length", oid::VARCHAR, 14), Value::Int4(40));

@@ -60,8 +60,8 @@ pub(crate) fn rows(form: Signature, call: &Call<'_>, arguments: &[Value], env: &
         (None, None, None) => return Err(no_columns(form)),
     };
     let Some(Value::Text(json)) = arguments.get(at) else {
-        let kept = base.map_or(Value::Null, |base| Value::Record(Box::new(base.clone())));
-        return Ok(if form.set { Vec::new() } else { vec![kept] });
+        let base_record = base.map_or(Value::Null, |base| Value::Record(Box::new(base.clone())));
+        return Ok(if form.set { Vec::new() } else { vec![base_record] });
     };
     let tree = JsonTree::parse(json).map_err(type_error)?;
     let filling = RecordPopulator { tree: &tree, session: call.session, env };
@@ -72,7 +72,7 @@ pub(crate) fn rows(form: Signature, call: &Call<'_>, arguments: &[Value], env: &
             row => vec![row],
         });
     }
-    let wrong = |what: String| Error::new(SqlState::INVALID_PARAMETER_VALUE, what);
+    let wrong = |description: String| Error::new(SqlState::INVALID_PARAMETER_VALUE, description);
     let JsonItem::Array(items) = tree.item(0) else {
         let kind = if matches!(tree.item(0), JsonItem::Object(_)) { "an object" } else { "a scalar" };
         return Err(wrong(format!("cannot call {} on {kind}", form.name)));
@@ -153,8 +153,8 @@ impl RecordPopulator<'_> {
     }
 
     /// Checks the constraints of a domain type, and returns the value. Fails with 23514 or 23502 on a violation.
-    fn checked(&self, of: u32, value: Value) -> Result<Value> {
-        match self.session.input_checks(of, &value)? {
+    fn checked(&self, type_oid: u32, value: Value) -> Result<Value> {
+        match self.session.input_checks(type_oid, &value)? {
             Some(error) => Err(error),
             None => Ok(value),
         }
@@ -187,12 +187,12 @@ impl RecordPopulator<'_> {
         }
     }
 
-    fn scalar(&self, at: usize, of: u32, type_mod: i32) -> Result<Value> {
+    fn scalar(&self, at: usize, type_oid: u32, type_mod: i32) -> Result<Value> {
         let text = match self.tree.item(at) {
-            JsonItem::String(text) if !matches!(of, oid::JSON | oid::JSONB) => text,
+            JsonItem::String(text) if !matches!(type_oid, oid::JSON | oid::JSONB) => text,
             _ => self.tree.text(at),
         };
-        crate::extensions::base_type::forms::input(of, text, type_mod, self.session)
+        crate::extensions::base_type::forms::input(type_oid, text, type_mod, self.session)
     }
 
     fn array(&self, at: usize, (key, oid, type_mod): (&str, u32, i32)) -> Result<Value> {

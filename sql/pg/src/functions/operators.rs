@@ -144,12 +144,12 @@ impl Operator {
     }
 }
 
-fn is_pseudo_type(of: u32) -> bool {
-    builtin::type_by_oid(of).is_some_and(|row| row.kind == b'p')
+fn is_pseudo_type(type_oid: u32) -> bool {
+    builtin::type_by_oid(type_oid).is_some_and(|row| row.kind == b'p')
 }
 
-fn call(oid: u32, form: FuncForm, args: Vec<Expr>, gives: u32) -> Expr {
-    Expr::new(ExprKind::Func(Func { oid, args, form, variadic: false, retset: false }), gives)
+fn call(oid: u32, form: FuncForm, args: Vec<Expr>, result_type: u32) -> Expr {
+    Expr::new(ExprKind::Func(Func { oid, args, form, variadic: false, retset: false }), result_type)
 }
 
 /// If `expr` is a row comparison such as `(a, b) < (1, 2)`, returns its operator's strategy and the comparison of each
@@ -167,11 +167,11 @@ pub fn row_comparison(expr: &Expr) -> Option<(Strategy, &[Expr])> {
 
 /// Maps types that sort alike to one common type. For example, all integer types map to `int8`, and `varchar` to
 /// `text`. Types whose comparison depends on session settings, such as `timestamp` and `timestamptz`, stay distinct.
-pub fn order_class(of: u32) -> u32 {
-    if let Some((extension_type, _)) = base_type::below(of) {
+pub fn order_class(type_oid: u32) -> u32 {
+    if let Some((extension_type, _)) = base_type::below(type_oid) {
         return extension_type;
     }
-    match rupg_func::base_type(of) {
+    match rupg_func::base_type(type_oid) {
         oid::INT2 | oid::INT4 => oid::INT8,
         oid::FLOAT4 => oid::FLOAT8,
         oid::VARCHAR | oid::NAME => oid::TEXT,
@@ -187,8 +187,8 @@ pub fn element_type(array: u32) -> u32 {
 }
 
 /// Returns whether this is a row type, for which IS NULL tests the fields.
-pub fn is_row_type(of: u32) -> bool {
-    let base = rupg_func::base_type(of);
+pub fn is_row_type(type_oid: u32) -> bool {
+    let base = rupg_func::base_type(type_oid);
     base == oid::RECORD || builtin::type_by_oid(base).is_none_or(|row| row.kind == b'c')
 }
 
@@ -254,8 +254,8 @@ pub fn first_characters(text: Expr, count: usize) -> Expr {
 }
 
 /// Returns whether the type is case-insensitive text. Index keys hold its values in lower case.
-pub fn ignores_case(of: u32) -> bool {
-    base_type::below(of).is_some_and(|(_, known)| known.is_text)
+pub fn ignores_case(type_oid: u32) -> bool {
+    base_type::below(type_oid).is_some_and(|(_, base_type)| base_type.is_text)
 }
 
 /// If `expr` computes the lower-cased comparison key of a case-insensitive value such as `citext` (see

@@ -223,8 +223,9 @@ const UPPER: u32 = 871;
 
 /// Returns FlareDB's own implementation of the built-in function with this oid, if it has one.
 fn replacement(function: u32) -> Option<Implementation> {
-    let own = FUNCTIONS.iter().find(|(oid, _)| *oid == function).map(|(_, run)| *run);
-    own.or_else(|| FORMS.iter().find(|form| form.oid == function).map(|form| Implementation::JsonRows(*form)))
+    let implementation = FUNCTIONS.iter().find(|(oid, _)| *oid == function).map(|(_, run)| *run);
+    implementation
+        .or_else(|| FORMS.iter().find(|form| form.oid == function).map(|form| Implementation::JsonRows(*form)))
         .or_else(|| collations::runtime::body(function).map(Implementation::Called))
         .or_else(|| matches!(function, 2923..=2930 | 2933..=2938).then_some(Implementation::XmlMapping))
         .or_else(|| ILIKE.contains(&function).then_some(Implementation::Caseless))
@@ -236,7 +237,7 @@ fn replacement(function: u32) -> Option<Implementation> {
         .or_else(|| {
             record_functions::SLOT_FUNCTIONS
                 .iter()
-                .find(|own| own.0 == function)
+                .find(|candidate| candidate.0 == function)
                 .map(|_| Implementation::SessionRecords)
         })
         .or_else(|| sizes::estimate(function).map(Implementation::Sized))
@@ -357,9 +358,9 @@ pub const SESSIONS: &[&str] = &[
 
 /// Returns whether the built-in function with this name is implemented by the session, outside this crate.
 pub fn is_sessions(name: &str) -> bool {
-    SESSIONS.iter().any(|known| match known.strip_suffix('*') {
+    SESSIONS.iter().any(|candidate| match candidate.strip_suffix('*') {
         Some(begin) => name.starts_with(begin),
-        None => name == *known,
+        None => name == *candidate,
     })
 }
 

@@ -42,8 +42,8 @@ pub(crate) fn builtin_equivalent(catalog: &Catalog, class: u32) -> Option<u32> {
     let default = rupg_analyze::default_opclass(class.intype, class.method)?;
     let is_same = |strategy: i16| {
         let place = (class.family, class.intype, class.intype, strategy);
-        let own = catalog.amops().find(|row| (row.family, row.left, row.right, row.strategy) == place);
-        own.map(|row| row.operator)
+        let amop = catalog.amops().find(|row| (row.family, row.left, row.right, row.strategy) == place);
+        amop.map(|row| row.operator)
             == builtin::opfamily_member(default.family, default.intype, default.intype, strategy)
     };
     (1..=5).all(is_same).then_some(default.oid)
@@ -96,8 +96,8 @@ pub(crate) fn satisfies(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 /// Returns the `pg_proc` rows of [`CHECKED`] and [`CHECKED_VARIADIC`]. They are in no schema, so statements cannot call
 /// them by name. They are volatile, so that they run only where the statement's catalog is at hand.
 pub(crate) fn rows(lang: u32) -> [ProcRow; 2] {
-    [CHECKED, CHECKED_VARIADIC].map(|own| ProcRow {
-        oid: OWN_FUNCTIONS + own,
+    [CHECKED, CHECKED_VARIADIC].map(|oid| ProcRow {
+        oid: OWN_FUNCTIONS + oid,
         name: SATISFIES_NAME,
         namespace: 0,
         volatile: b'v',
@@ -146,26 +146,26 @@ pub(crate) fn checked(call: &Call<'_>, arguments: &[Value], is_variadic: bool) -
     let Some(key) = table.partition_key.as_ref().filter(|key| key.strategy == PartStrategy::Hash) else {
         return invalid(format!("\"{}\" is not a hash partitioned table", table.name));
     };
-    let mut given = Vec::from_iter(call.args.iter().copied().zip(arguments.iter().cloned()).skip(BOUND_ARGUMENTS));
-    if let (true, Some((of, array))) = (is_variadic, given.first().cloned()) {
+    let mut key_values = Vec::from_iter(call.args.iter().copied().zip(arguments.iter().cloned()).skip(BOUND_ARGUMENTS));
+    if let (true, Some((of, array))) = (is_variadic, key_values.first().cloned()) {
         let values = if let Value::Array(array) = array { array.values } else { Vec::new() };
-        given = values.into_iter().map(|value| (types::element(of), value.unwrap_or(Value::Null))).collect();
+        key_values = values.into_iter().map(|value| (types::element(of), value.unwrap_or(Value::Null))).collect();
     }
     let columns = key_expressions(table)?;
-    if columns.len() != given.len() {
-        let (columns, given) = (columns.len(), given.len());
+    if columns.len() != key_values.len() {
+        let (columns, value_count) = (columns.len(), key_values.len());
         return invalid(format!(
-            "number of partitioning columns ({columns}) does not match number of partition keys provided ({given})"
+            "number of partitioning columns ({columns}) does not match number of partition keys provided ({value_count})"
         ));
     }
     let mut hash = 0;
-    for (at, ((column, class), (of, value))) in columns.iter().zip(&key.classes).zip(given).enumerate() {
+    for (at, ((column, class), (of, value))) in columns.iter().zip(&key.classes).zip(key_values).enumerate() {
         if of != column.ty && (is_variadic || !rupg_analyze::is_binary_coercible(of, column.ty)) {
             let quote = if is_variadic { "\"" } else { "" };
-            let [own, given] = [column.ty, of].map(|of| format!("{quote}{}{quote}", types::name(of)));
+            let [column_type, value_type] = [column.ty, of].map(|of| format!("{quote}{}{quote}", types::name(of)));
             let at = at + 1;
             return invalid(format!(
-                "column {at} of the partition key has type {own}, but supplied value is of type {given}"
+                "column {at} of the partition key has type {column_type}, but supplied value is of type {value_type}"
             ));
         }
         if !value.is_null() {
@@ -176,9 +176,9 @@ pub(crate) fn checked(call: &Call<'_>, arguments: &[Value], is_variadic: bool) -
 }
 
 /// Hashes a non-NULL value of the type `of` as the operator class `class` does.
-fn hash_by_class(call: &Call<'_>, (catalog, class): (&Catalog, u32), (of, value): (u32, Value)) -> Result<u64> {
-    let Some(class) = user_class(catalog, class) else { return partition_keys::hash_of_value(of, value) };
-    let (function, args) = (hash_function(catalog, class)?, [of, oid::INT8]);
+fn hash_by_class(call: &Call<'_>, (catalog, class): (&Catalog, u32), (type_oid, value): (u32, Value)) -> Result<u64> {
+    let Some(class) = user_class(catalog, class) else { return partition_keys::hash_of_value(type_oid, value) };
+    let (function, args) = (hash_function(catalog, class)?, [type_oid, oid::INT8]);
     let arguments = [value, Value::Int8(HASH_PARTITION_SEED.cast_signed())];
     let hash = match rupg_func::kernel(function).filter(|_| object_of(function).is_none()) {
         Some(kernel) => kernel(

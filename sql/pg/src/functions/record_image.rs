@@ -10,10 +10,10 @@ use rupg_types::{Record, Value, format_type, oid};
 
 use crate::parse::parsed::not_yet;
 
-fn is_identical(of: u32, left: &Value, right: &Value) -> Result<bool> {
+fn is_identical(type_oid: u32, left: &Value, right: &Value) -> Result<bool> {
     let sent = |value: &Value| {
         let mut out = Vec::new();
-        rupg_func::send(rupg_func::base_type(of), value, &mut out).map(|()| out)
+        rupg_func::send(rupg_func::base_type(type_oid), value, &mut out).map(|()| out)
     };
     Ok(match (left, right) {
         (Value::Null, _) | (_, Value::Null) => left.is_null() && right.is_null(),
@@ -45,8 +45,8 @@ fn first_difference<'a>(left: &'a Record, right: &'a Record) -> Result<Option<(u
 }
 
 /// Orders two different values. PostgreSQL compares integers as unsigned machine words, and puts NULL last.
-fn order((of, left, right): (u32, &Value, &Value)) -> Result<Ordering> {
-    Ok(match (rupg_func::base_type(of), left, right) {
+fn order((type_oid, left, right): (u32, &Value, &Value)) -> Result<Ordering> {
+    Ok(match (rupg_func::base_type(type_oid), left, right) {
         (_, Value::Null, _) => Ordering::Greater,
         (_, _, Value::Null) => Ordering::Less,
         (_, Value::Bool(left), Value::Bool(right)) => left.cmp(right),
@@ -54,7 +54,7 @@ fn order((of, left, right): (u32, &Value, &Value)) -> Result<Ordering> {
             left.as_i64().map(i64::cast_unsigned).cmp(&right.as_i64().map(i64::cast_unsigned))
         }
         (oid::TEXT | oid::VARCHAR | oid::BPCHAR, Value::Text(left), Value::Text(right)) => left.cmp(right),
-        (oid::BYTEA, Value::Bytea(left), Value::Bytea(right)) if of == oid::BYTEA => left.cmp(right),
+        (oid::BYTEA, Value::Bytea(left), Value::Bytea(right)) if type_oid == oid::BYTEA => left.cmp(right),
         // A point is two floats, whose bytes are stored with the lowest first.
         (oid::POINT, ..) => {
             let stored = |value: &Value| {
@@ -65,14 +65,14 @@ fn order((of, left, right): (u32, &Value, &Value)) -> Result<Ordering> {
             };
             stored(left)?.cmp(&stored(right)?)
         }
-        _ => return Err(not_yet(&format!("the order of row images with a field of type {}", format_type(of)))),
+        _ => return Err(not_yet(&format!("the order of row images with a field of type {}", format_type(type_oid)))),
     })
 }
 
 /// Implements `*=`, or `*<>` if `wanted` is false.
-pub(crate) fn is_equal(arguments: &[Value], wanted: bool) -> Result<Value> {
+pub(crate) fn is_equal(arguments: &[Value], expects_equal: bool) -> Result<Value> {
     let [Value::Record(left), Value::Record(right)] = arguments else { return Ok(Value::Null) };
-    Ok(Value::Bool(first_difference(left, right)?.is_none() == wanted))
+    Ok(Value::Bool(first_difference(left, right)?.is_none() == expects_equal))
 }
 
 /// Implements the operator among `*<`, `*<=`, `*>` and `*>=` that is true for the orders which pass `test`.

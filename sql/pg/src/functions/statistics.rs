@@ -70,8 +70,8 @@ pub fn row(types: Vec<u32>, values: Vec<Value>) -> Value {
 }
 
 /// Returns the oids of the operators `=` and `<` of a type's default order. Each is 0 if there is none.
-pub fn comparison_operators(of: u32) -> (u32, u32) {
-    let less = rupg_analyze::sort_operators(of).0;
+pub fn comparison_operators(type_oid: u32) -> (u32, u32) {
+    let less = rupg_analyze::sort_operators(type_oid).0;
     let equal = builtin::operator_by_oid(less)
         .and_then(|less| builtin::operators_named("=").find(|row| (row.left, row.right) == (less.left, less.right)));
     (equal.map_or(0, |row| row.oid), less)

@@ -81,33 +81,33 @@ pub(crate) fn with_names(text: &str, new_name: impl Fn(&[String]) -> Result<Stri
 
 /// Returns the location of the first token of an expression, not counting opening parentheses.
 fn start_of(node: &Node) -> Option<i32> {
-    let (own, inner) = match node {
-        Node::A_Const(it) => (it.location, None),
-        Node::ColumnRef(it) => (it.location, None),
-        Node::ParamRef(it) => (it.location, None),
-        Node::A_ArrayExpr(it) => (it.location, None),
-        Node::CaseExpr(it) => (it.location, None),
-        Node::CoalesceExpr(it) => (it.location, None),
-        Node::MinMaxExpr(it) => (it.location, None),
-        Node::SQLValueFunction(it) => (it.location, None),
-        Node::RowExpr(it) => (it.location, None),
-        Node::XmlSerialize(it) => (it.location, None),
-        Node::SubLink(it) => (it.location, it.testexpr.as_ref()),
-        Node::A_Expr(it) => (it.location, it.lexpr.as_ref()),
-        Node::FuncCall(it) => (it.location, it.args.last().and_then(Option::as_ref)),
-        Node::XmlExpr(it) => (it.location, it.args.first().and_then(Option::as_ref)),
-        Node::GroupingFunc(it) => (it.location, None),
-        Node::BoolExpr(it) => (it.location, it.args.first().and_then(Option::as_ref)),
-        Node::NullTest(it) => (-1, it.arg.as_ref()),
-        Node::BooleanTest(it) => (-1, it.arg.as_ref()),
-        Node::A_Indirection(it) => (-1, it.arg.as_ref()),
-        Node::CollateClause(it) => (-1, it.arg.as_ref()),
+    let (location, inner) = match node {
+        Node::A_Const(constant) => (constant.location, None),
+        Node::ColumnRef(column_ref) => (column_ref.location, None),
+        Node::ParamRef(parameter) => (parameter.location, None),
+        Node::A_ArrayExpr(array) => (array.location, None),
+        Node::CaseExpr(case_expr) => (case_expr.location, None),
+        Node::CoalesceExpr(coalesce_expr) => (coalesce_expr.location, None),
+        Node::MinMaxExpr(min_max_expr) => (min_max_expr.location, None),
+        Node::SQLValueFunction(function) => (function.location, None),
+        Node::RowExpr(row_expr) => (row_expr.location, None),
+        Node::XmlSerialize(xml_serialize) => (xml_serialize.location, None),
+        Node::SubLink(sublink) => (sublink.location, sublink.testexpr.as_ref()),
+        Node::A_Expr(expr) => (expr.location, expr.lexpr.as_ref()),
+        Node::FuncCall(call) => (call.location, call.args.last().and_then(Option::as_ref)),
+        Node::XmlExpr(xml_expr) => (xml_expr.location, xml_expr.args.first().and_then(Option::as_ref)),
+        Node::GroupingFunc(grouping_func) => (grouping_func.location, None),
+        Node::BoolExpr(bool_expr) => (bool_expr.location, bool_expr.args.first().and_then(Option::as_ref)),
+        Node::NullTest(null_test) => (-1, null_test.arg.as_ref()),
+        Node::BooleanTest(boolean_test) => (-1, boolean_test.arg.as_ref()),
+        Node::A_Indirection(indirection) => (-1, indirection.arg.as_ref()),
+        Node::CollateClause(collate_clause) => (-1, collate_clause.arg.as_ref()),
         // The cast of `text 'a'` has no location of its own.
-        Node::TypeCast(it) if it.location < 0 => (it.typeName.as_ref()?.location, it.arg.as_ref()),
-        Node::TypeCast(it) => (it.location, it.arg.as_ref()),
+        Node::TypeCast(cast) if cast.location < 0 => (cast.typeName.as_ref()?.location, cast.arg.as_ref()),
+        Node::TypeCast(cast) => (cast.location, cast.arg.as_ref()),
         _ => return None,
     };
-    Some(own).filter(|own| *own >= 0).into_iter().chain(inner.and_then(start_of)).min()
+    Some(location).filter(|location| *location >= 0).into_iter().chain(inner.and_then(start_of)).min()
 }
 
 /// Returns the first token of `operand`, which ends before the token `end`, with the parentheses around its first part.
@@ -153,29 +153,33 @@ fn untyped_clauses(call: &FuncCall) -> Vec<i32> {
 /// Appends the children of a parse node that may contain expressions, also for DDL.
 pub(crate) fn parts<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>) {
     match node {
-        Node::RawStmt(it) => out.extend(&mut it.stmt),
-        Node::ViewStmt(it) => out.extend(&mut it.query),
-        Node::CreateTableAsStmt(it) => out.extend(&mut it.query),
-        Node::RuleStmt(it) => out.extend(it.actions.iter_mut().flatten().chain(&mut it.whereClause)),
-        Node::CreateFunctionStmt(it) => out.extend(it.parameters.iter_mut().flatten().chain(&mut it.sql_body)),
-        Node::FunctionParameter(it) => out.extend(&mut it.defexpr),
-        Node::CreateTrigStmt(it) => out.extend(&mut it.whenClause),
-        Node::CreateDomainStmt(it) => out.extend(it.constraints.iter_mut().flatten()),
-        Node::AlterDomainStmt(it) => out.extend(&mut it.def),
-        Node::CreateStmt(it) => {
-            out.extend(it.tableElts.iter_mut().flatten());
-            out.extend(it.partspec.iter_mut().flat_map(|key| key.partParams.iter_mut().flatten()));
+        Node::RawStmt(statement) => out.extend(&mut statement.stmt),
+        Node::ViewStmt(view) => out.extend(&mut view.query),
+        Node::CreateTableAsStmt(create) => out.extend(&mut create.query),
+        Node::RuleStmt(rule) => out.extend(rule.actions.iter_mut().flatten().chain(&mut rule.whereClause)),
+        Node::CreateFunctionStmt(create) => {
+            out.extend(create.parameters.iter_mut().flatten().chain(&mut create.sql_body))
         }
-        Node::PartitionElem(it) => out.extend(&mut it.expr),
-        Node::AlterTableStmt(it) => out.extend(it.cmds.iter_mut().flatten()),
-        Node::AlterTableCmd(it) => out.extend(&mut it.def),
-        Node::ColumnDef(it) => out.extend(it.constraints.iter_mut().flatten()),
-        Node::Constraint(it) => out.extend(&mut it.raw_expr),
-        Node::IndexStmt(it) => out.extend(it.indexParams.iter_mut().flatten().chain(&mut it.whereClause)),
-        Node::IndexElem(it) => out.extend(&mut it.expr),
-        Node::CreateStatsStmt(it) => out.extend(it.exprs.iter_mut().flatten()),
-        Node::StatsElem(it) => out.extend(&mut it.expr),
-        Node::CallStmt(it) => out.extend(it.funccall.iter_mut().flat_map(|call| call.args.iter_mut().flatten())),
+        Node::FunctionParameter(parameter) => out.extend(&mut parameter.defexpr),
+        Node::CreateTrigStmt(create) => out.extend(&mut create.whenClause),
+        Node::CreateDomainStmt(create) => out.extend(create.constraints.iter_mut().flatten()),
+        Node::AlterDomainStmt(alter) => out.extend(&mut alter.def),
+        Node::CreateStmt(create) => {
+            out.extend(create.tableElts.iter_mut().flatten());
+            out.extend(create.partspec.iter_mut().flat_map(|key| key.partParams.iter_mut().flatten()));
+        }
+        Node::PartitionElem(partition_element) => out.extend(&mut partition_element.expr),
+        Node::AlterTableStmt(alter) => out.extend(alter.cmds.iter_mut().flatten()),
+        Node::AlterTableCmd(command) => out.extend(&mut command.def),
+        Node::ColumnDef(column_def) => out.extend(column_def.constraints.iter_mut().flatten()),
+        Node::Constraint(constraint) => out.extend(&mut constraint.raw_expr),
+        Node::IndexStmt(index) => out.extend(index.indexParams.iter_mut().flatten().chain(&mut index.whereClause)),
+        Node::IndexElem(index_element) => out.extend(&mut index_element.expr),
+        Node::CreateStatsStmt(create) => out.extend(create.exprs.iter_mut().flatten()),
+        Node::StatsElem(stats_element) => out.extend(&mut stats_element.expr),
+        Node::CallStmt(call_statement) => {
+            out.extend(call_statement.funccall.iter_mut().flat_map(|call| call.args.iter_mut().flatten()))
+        }
         other => children(other, out),
     }
 }
@@ -227,8 +231,12 @@ impl MarkerWriter<'_> {
                 self.literal_types.extend(untyped_clauses(call).into_iter().map(|at| (at, LiteralType::Unknown)));
             }
             Node::InsertStmt(insert) => {
-                let table =
-                    insert.relation.as_ref().and_then(|own| own.relname.as_deref()).unwrap_or_default().to_owned();
+                let table = insert
+                    .relation
+                    .as_ref()
+                    .and_then(|relation| relation.relname.as_deref())
+                    .unwrap_or_default()
+                    .to_owned();
                 if let Some(arbiter) = insert.onConflictClause.as_mut().and_then(|clause| clause.infer.as_mut()) {
                     self.key_list(&table, &mut arbiter.indexElems);
                     arbiter.whereClause.iter_mut().for_each(|condition| self.node(condition));
@@ -450,21 +458,26 @@ impl Parentheses {
 }
 
 /// Turns the markers of a text into COLLATE clauses. `shown` maps the name in a marker to the name to write.
-pub(crate) fn unmarked(text: &str, parentheses: Parentheses, shown: &dyn Fn(&str) -> String) -> String {
+pub(crate) fn unmarked(text: &str, parentheses: Parentheses, display: &dyn Fn(&str) -> String) -> String {
     let mut text = text.to_owned();
-    while let Some((range, clause)) = text.contains(MARKER).then(|| last_clause(&text, parentheses, shown)).flatten() {
+    while let Some((range, clause)) = text.contains(MARKER).then(|| last_clause(&text, parentheses, display)).flatten()
+    {
         text.replace_range(range, &clause);
     }
     text
 }
 
 /// Returns the byte range of the last marker, which has no other within it, and the COLLATE clause that it stands for.
-fn last_clause(text: &str, parentheses: Parentheses, shown: &dyn Fn(&str) -> String) -> Option<(Range<usize>, String)> {
+fn last_clause(
+    text: &str,
+    parentheses: Parentheses,
+    display: &dyn Fn(&str) -> String,
+) -> Option<(Range<usize>, String)> {
     let tokens = Tokens::new(text);
     let name = (0..tokens.all.len()).rfind(|at| tokens.word(*at) == MARKER && tokens.word(at + 1) == "(")?;
     let first = if tokens.word(name.wrapping_sub(1)) == "." { name.checked_sub(2)? } else { name };
     let (comma, close) = (tokens.until(name + 2, &[","]), tokens.until(name + 2, &[]));
-    let collation = shown(tokens.all.get(comma + 1)?.text()?);
+    let collation = display(tokens.all.get(comma + 1)?.text()?);
     let operand = &text[tokens.span(name + 2..comma)];
     let is_key = || {
         let keys = (0..first).find(|at| tokens.word(*at) == "(").map_or(first, |open| open + 1);

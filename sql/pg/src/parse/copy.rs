@@ -83,7 +83,7 @@ impl Copy {
             query_at,
             condition_at: condition
                 .as_ref()
-                .and_then(|own| text.rfind(own.as_str()))
+                .and_then(|condition| text.rfind(condition.as_str()))
                 .map_or(0, |at| text[..at].chars().count()),
             condition,
             from: copy.is_from,

@@ -123,14 +123,14 @@ fn reads_column(node: &mut Node) -> bool {
 /// Returns true if a subquery has a column reference `t.a` where `t` is not one of its own FROM items. Unqualified
 /// columns are ignored, because only analysis can resolve them.
 fn is_correlated(subquery: &mut Node) -> bool {
-    let (mut open, mut own, mut named) = (vec![subquery], Vec::new(), Vec::new());
+    let (mut open, mut direct, mut named) = (vec![subquery], Vec::new(), Vec::new());
     while let Some(node) = open.pop() {
         let alias = |alias: &Option<Box<Alias>>| alias.as_ref().and_then(|alias| alias.aliasname.clone());
         match &*node {
-            Node::RangeVar(table) => own.extend(alias(&table.alias).or_else(|| table.relname.clone())),
-            Node::RangeSubselect(inner) => own.extend(alias(&inner.alias)),
-            Node::RangeFunction(function) => own.extend(alias(&function.alias)),
-            Node::JoinExpr(join) => own.extend(alias(&join.alias)),
+            Node::RangeVar(table) => direct.extend(alias(&table.alias).or_else(|| table.relname.clone())),
+            Node::RangeSubselect(inner) => direct.extend(alias(&inner.alias)),
+            Node::RangeFunction(function) => direct.extend(alias(&function.alias)),
+            Node::JoinExpr(join) => direct.extend(alias(&join.alias)),
             Node::ColumnRef(column) if let [Some(Node::String(relation)), _] = &column.fields[..] => {
                 named.push(relation.clone());
             }
@@ -138,7 +138,7 @@ fn is_correlated(subquery: &mut Node) -> bool {
         }
         children(node, &mut open);
     }
-    named.iter().any(|relation| !own.contains(relation))
+    named.iter().any(|relation| !direct.contains(relation))
 }
 
 fn each<'a>(list: &'a mut List, out: &mut Vec<&'a mut Node>) {

@@ -18,16 +18,18 @@ pub fn set_uncommitted_label_test(test: fn(u32) -> bool) {
 
 /// Returns `value`, which was parsed from `text` as the type `of`. Fails as [`check`] does, and with 22P02 for an array
 /// of empty arrays, or for a snapshot with an invalid transaction id.
-pub(crate) fn checked(of: u32, text: &str, value: Value) -> Result<Value> {
+pub(crate) fn checked(type_oid: u32, text: &str, value: Value) -> Result<Value> {
     let invalid = |message: String| Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message);
     match &value {
         Value::Array(array) if array.values.is_empty() && text.matches('{').count() > 1 => {
             Err(invalid(format!("malformed array literal: \"{text}\"")).with_detail("Unexpected \"}\" character."))
         }
-        Value::Bytea(bytes) if matches!(of, oid::PG_SNAPSHOT | oid::TXID_SNAPSHOT) && has_invalid_bound(bytes) => {
+        Value::Bytea(bytes)
+            if matches!(type_oid, oid::PG_SNAPSHOT | oid::TXID_SNAPSHOT) && has_invalid_bound(bytes) =>
+        {
             Err(invalid(format!("invalid input syntax for type pg_snapshot: \"{text}\"")))
         }
-        _ => check(of, &value).map(|()| value),
+        _ => check(type_oid, &value).map(|()| value),
     }
 }
 
@@ -38,13 +40,14 @@ fn has_invalid_bound(snapshot: &[u8]) -> bool {
 
 /// Checks a value and the values inside it. Fails with 55P04 for an enum label that is not committed yet. Fails with
 /// 0A000 for the two intervals that the rupg library treats as infinite.
-pub(crate) fn check(of: u32, value: &Value) -> Result<()> {
+pub(crate) fn check(type_oid: u32, value: &Value) -> Result<()> {
     match value {
         Value::Oid(label) if IS_UNCOMMITTED_LABEL.get().is_some_and(|test| test(*label)) => {
-            let of = types::base(of);
-            let found = builtin::enum_labels(of).and_then(|all| all.iter().find(|(own, _)| own == label));
+            let base_oid = types::base(type_oid);
+            let found =
+                builtin::enum_labels(base_oid).and_then(|all| all.iter().find(|(candidate, _)| candidate == label));
             found.map_or(Ok(()), |(_, name)| {
-                let message = format!("unsafe use of new value \"{name}\" of enum type {}", types::name(of));
+                let message = format!("unsafe use of new value \"{name}\" of enum type {}", types::name(base_oid));
                 Err(Error::new(SqlState::UNSAFE_NEW_ENUM_VALUE_USAGE, message)
                     .with_hint("New enum values must be committed before they can be used."))
             })
@@ -53,12 +56,12 @@ pub(crate) fn check(of: u32, value: &Value) -> Result<()> {
             Err(not_yet("an interval with every field at its limit"))
         }
         Value::Array(array) => {
-            let element = types::element(types::base(of));
+            let element = types::element(types::base(type_oid));
             array.values.iter().flatten().try_for_each(|item| check(element, item))
         }
         Value::Record(row) => row.types.iter().zip(&row.values).try_for_each(|(of, field)| check(*of, field)),
         Value::Range(range) => {
-            let subtype = types::range_subtype(types::base(of));
+            let subtype = types::range_subtype(types::base(type_oid));
             check(subtype, &range.lower).and_then(|()| check(subtype, &range.upper))
         }
         _ => Ok(()),

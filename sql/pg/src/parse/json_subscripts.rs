@@ -168,26 +168,26 @@ fn assign(targets: &mut List, table: &str, place: usize) -> bool {
     let old = Node::ColumnRef(Box::new(ColumnRef { fields, location: -1 }));
     let args = vec![Some(old), cast(Some(Node::A_Const(Box::new(empty))), "jsonb")];
     let mut whole = Node::CoalesceExpr(Box::new(CoalesceExpr { args, location: -1, ..CoalesceExpr::default() }));
-    let (mut kept, mut put) = (List::new(), None);
+    let (mut remaining, mut put) = (List::new(), None);
     for target in std::mem::take(targets) {
         match target {
             Some(Node::ResTarget(target)) if is_same(&target) => {
                 let elements = keys(&target.indirection).unwrap_or_default();
                 let path = A_ArrayExpr { elements, location: -1, ..A_ArrayExpr::default() };
                 whole = function(SET_ELEMENT, vec![Some(whole), Some(Node::A_ArrayExpr(Box::new(path))), target.val]);
-                put.get_or_insert(kept.len());
-                if kept.len() == put.unwrap_or_default() {
-                    kept.push(None);
+                put.get_or_insert(remaining.len());
+                if remaining.len() == put.unwrap_or_default() {
+                    remaining.push(None);
                 }
             }
-            other => kept.push(other),
+            other => remaining.push(other),
         }
     }
     let joined = ResTarget { indirection: List::new(), val: Some(whole), ..*first };
-    if let Some(place) = put.and_then(|at| kept.get_mut(at)) {
+    if let Some(place) = put.and_then(|at| remaining.get_mut(at)) {
         *place = Some(Node::ResTarget(Box::new(joined)));
     }
-    *targets = kept;
+    *targets = remaining;
     true
 }
 
@@ -301,7 +301,7 @@ fn member(name: &str, value: &str) -> String {
 
 /// Where the text of an expression begins, in bytes.
 fn first_place(node: &mut Node) -> Option<usize> {
-    let own = match node {
+    let own_location = match node {
         Node::ColumnRef(column) => column.location,
         Node::A_Const(constant) => constant.location,
         Node::ParamRef(parameter) => parameter.location,
@@ -311,5 +311,5 @@ fn first_place(node: &mut Node) -> Option<usize> {
     let mut inner = Vec::new();
     children(node, &mut inner);
     let inner = inner.into_iter().filter_map(first_place);
-    inner.chain(usize::try_from(own).ok()).min()
+    inner.chain(usize::try_from(own_location).ok()).min()
 }

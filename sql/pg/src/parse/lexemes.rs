@@ -52,7 +52,7 @@ pub fn words(text: &str) -> BTreeSet<String> {
 fn add(name: &str, found: &mut BTreeSet<String>) {
     // `_t` is the array type of `t`.
     for name in
-        std::iter::successors(Some(&name[..name.floor_char_boundary(MAX_NAME_BYTES)]), |own| own.strip_prefix('_'))
+        std::iter::successors(Some(&name[..name.floor_char_boundary(MAX_NAME_BYTES)]), |rest| rest.strip_prefix('_'))
     {
         if !name.is_empty() && !found.contains(name) {
             found.insert(name.to_owned());
@@ -100,9 +100,10 @@ pub fn computes_sequence(text: &str) -> bool {
 fn computes_within(text: &str, depth: usize) -> bool {
     let mut lexer = Tokens::new(text);
     let tokens = Vec::from_iter(std::iter::from_fn(|| lexer.next_token().ok().filter(|next| next.kind != 0)));
-    let word =
-        |at: usize| tokens.get(at).and_then(|own| own.text().or(text.get(own.start..own.end))).unwrap_or_default();
-    let is_string = |at: usize| tokens.get(at).is_some_and(|own| own.kind == token::SCONST);
+    let word = |at: usize| {
+        tokens.get(at).and_then(|token| token.text().or(text.get(token.start..token.end))).unwrap_or_default()
+    };
+    let is_string = |at: usize| tokens.get(at).is_some_and(|token| token.kind == token::SCONST);
     (0..tokens.len()).any(|at| match word(at) {
         content if is_string(at) => depth > 0 && computes_within(content, depth - 1),
         "nextval" | "currval" | "setval" if word(at + 1) == "(" => {

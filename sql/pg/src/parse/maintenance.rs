@@ -178,8 +178,8 @@ impl Maintenance {
         let (full, skip_locked) = (has_option("full"), has_option("skip_locked"));
         vacuum.map_or(Ok(()), |vacuum| check_options(vacuum, analyzes, full))?;
         let index = if let Node::RepackStmt(cluster) = &statement.node { cluster.indexname.as_deref() } else { None };
-        let maintenance = |tag, alone, kept| {
-            Ok(Maintenance { tag, alone, kept, analyzes, full, skip_locked, index: index.map(str::to_owned) })
+        let maintenance = |tag, alone, targets| {
+            Ok(Maintenance { tag, alone, kept: targets, analyzes, full, skip_locked, index: index.map(str::to_owned) })
         };
         match &statement.node {
             Node::VacuumStmt(vacuum) if vacuum.is_vacuumcmd => {
@@ -189,11 +189,11 @@ impl Maintenance {
             Node::CheckPointStmt(_) => maintenance("CHECKPOINT", None, Vec::new()),
             Node::RepackStmt(cluster) => {
                 let relation = cluster.relation.as_deref().and_then(|range_var| range_var.relation.as_deref());
-                let kept: Vec<MaintenanceTarget> = relation
+                let targets: Vec<MaintenanceTarget> = relation
                     .map(|relation| MaintenanceTarget { table: name(relation), columns: Vec::new() })
                     .into_iter()
                     .collect();
-                maintenance("CLUSTER", kept.is_empty().then_some("CLUSTER"), kept)
+                maintenance("CLUSTER", targets.is_empty().then_some("CLUSTER"), targets)
             }
             _ => Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "such a statement is not supported yet")),
         }
@@ -206,15 +206,15 @@ mod tests {
 
     #[test]
     fn what_is_named() {
-        let kept = |text: &str| Maintenance::parse(text).unwrap().kept;
+        let targets_of = |text: &str| Maintenance::parse(text).unwrap().kept;
         let table = |schema: Option<&str>, name: &str, columns: &[&str]| {
             let columns = columns.iter().map(|column| (*column).to_owned()).collect();
             MaintenanceTarget { table: (schema.map(str::to_owned), name.to_owned()), columns }
         };
-        assert_eq!(kept("vacuum (analyze) s.T, u (a)"), [table(Some("s"), "t", &[]), table(None, "u", &["a"])]);
+        assert_eq!(targets_of("vacuum (analyze) s.T, u (a)"), [table(Some("s"), "t", &[]), table(None, "u", &["a"])]);
         let reindex = Reindex { scope: ReindexScope::Index((None, "i".into())), concurrently: true };
         assert_eq!(Reindex::parse("reindex index concurrently i").unwrap(), reindex);
-        assert_eq!(kept("cluster t using i"), [table(None, "t", &[])]);
+        assert_eq!(targets_of("cluster t using i"), [table(None, "t", &[])]);
         assert_eq!(Reindex::parse("reindex t").unwrap_err().state().as_str(), "42601");
         assert_eq!(Maintenance::parse("cluster").unwrap().alone, Some("CLUSTER"));
     }

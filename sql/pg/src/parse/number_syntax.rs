@@ -54,30 +54,37 @@ pub(crate) fn check_body(create: &CreateFunctionStmt) -> Result<()> {
     }
 }
 
-fn is_number(of: u32) -> bool {
-    matches!(of, oid::INT2 | oid::INT4 | oid::INT8 | oid::NUMERIC | oid::OID)
+fn is_number(type_oid: u32) -> bool {
+    matches!(type_oid, oid::INT2 | oid::INT4 | oid::INT8 | oid::NUMERIC | oid::OID)
 }
 
 /// The type of the elements of an array, or of the bounds of a range or multirange.
-fn part_type(of: u32) -> Option<u32> {
-    let parts = [types::element(of), types::range_subtype(of), types::range_subtype(types::multirange_range(of))];
+fn part_type(type_oid: u32) -> Option<u32> {
+    let parts = [
+        types::element(type_oid),
+        types::range_subtype(type_oid),
+        types::range_subtype(types::multirange_range(type_oid)),
+    ];
     parts.into_iter().find(|part| *part != 0).map(types::base)
 }
 
 /// Returns whether the text form of this type may contain numbers or intervals, which must be checked for syntax that
 /// PostgreSQL 15 rejects.
-pub(crate) fn may_contain_numbers(of: u32) -> bool {
-    is_number(of) || of == oid::INTERVAL || types::is_complex(of) || part_type(of).is_some_and(may_contain_numbers)
+pub(crate) fn may_contain_numbers(type_oid: u32) -> bool {
+    is_number(type_oid)
+        || type_oid == oid::INTERVAL
+        || types::is_complex(type_oid)
+        || part_type(type_oid).is_some_and(may_contain_numbers)
 }
 
 /// Checks the text input of one scalar value. Fails with 22P02 for a number in PostgreSQL 16's syntax, and with 22007
 /// for an infinity that PostgreSQL 15 rejects.
-pub(crate) fn check_number(of: u32, text: &str) -> Result<()> {
-    if is_number(of) && has_later_form(text) {
-        let message = format!("invalid input syntax for type {}: \"{text}\"", rupg_types::format_type(of));
+pub(crate) fn check_number(type_oid: u32, text: &str) -> Result<()> {
+    if is_number(type_oid) && has_later_form(text) {
+        let message = format!("invalid input syntax for type {}: \"{text}\"", rupg_types::format_type(type_oid));
         return Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message));
     }
-    let (name, word) = match of {
+    let (name, word) = match type_oid {
         oid::INTERVAL => ("interval", Some(text.trim().trim_start_matches(['+', '-']))),
         oid::DATE => ("date", text.trim().strip_prefix('+')),
         oid::TIMESTAMP => ("timestamp", text.trim().strip_prefix('+')),
@@ -93,13 +100,13 @@ pub(crate) fn check_number(of: u32, text: &str) -> Result<()> {
 
 /// Applies `check_number` to all scalars in an array, a range, a row or a domain. Malformed text is left for the input
 /// function to report.
-pub(crate) fn check_input(of: u32, text: &str, session: &dyn Session) -> Result<()> {
+pub(crate) fn check_input(type_oid: u32, text: &str, session: &dyn Session) -> Result<()> {
     let is_infinity = |word: &[u8]| word.eq_ignore_ascii_case(INFINITY.as_bytes());
     if !has_later_form(text) && !text.as_bytes().windows(INFINITY.len()).any(is_infinity) {
         return Ok(());
     }
-    let of = types::base(of);
-    match part_type(of) {
+    let base_oid = types::base(type_oid);
+    match part_type(base_oid) {
         Some(part) if part_type(part).is_none() && !types::is_complex(part) => {
             text.split(|sign| "{}[](),\" ".contains(sign)).try_for_each(|number| check_number(part, number))
         }
@@ -107,8 +114,8 @@ pub(crate) fn check_input(of: u32, text: &str, session: &dyn Session) -> Result<
             let array = rupg_types::array_in(text, b',', true, |item| Ok(item.to_owned()));
             array.iter().flat_map(|array| &array.values).flatten().try_for_each(|item| check_input(part, item, session))
         }
-        None if types::is_complex(of) => (fields(of, session).zip(split_row(text).unwrap_or_default()))
+        None if types::is_complex(base_oid) => (fields(base_oid, session).zip(split_row(text).unwrap_or_default()))
             .try_for_each(|(field, text)| check_input(field.ty, &text.unwrap_or_default(), session)),
-        None => check_number(of, text),
+        None => check_number(base_oid, text),
     }
 }

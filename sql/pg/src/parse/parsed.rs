@@ -226,9 +226,10 @@ impl ParsedStatement {
     pub fn alters_typed_tables(&self) -> bool {
         let cascade = rupg_sql::nodes::DropBehavior::DROP_CASCADE;
         match &self.node {
-            Node::AlterTableStmt(alter) => {
-                alter.cmds.iter().all(|own| matches!(own, Some(Node::AlterTableCmd(own)) if own.behavior == cascade))
-            }
+            Node::AlterTableStmt(alter) => alter
+                .cmds
+                .iter()
+                .all(|command| matches!(command, Some(Node::AlterTableCmd(command)) if command.behavior == cascade)),
             Node::RenameStmt(rename) => rename.behavior == cascade,
             _ => false,
         }
@@ -288,8 +289,8 @@ pub(crate) fn name_of(parts: &[Option<Node>]) -> (Option<String>, String) {
 }
 
 /// Returns the error 0A000, "… is not supported yet".
-pub(crate) fn not_yet(what: &str) -> Error {
-    Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{what} is not supported yet"))
+pub(crate) fn not_yet(description: &str) -> Error {
+    Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{description} is not supported yet"))
 }
 
 /// Quotes a name where `quote_ident` would, for example if it is a reserved word.

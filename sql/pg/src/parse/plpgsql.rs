@@ -51,7 +51,7 @@ const OBJECTS: [(Item, Object); 5] = [
 pub(crate) trait BodyEnv: Env {
     /// Resolves the name in a COLLATE clause for the type `of`. Fails with 42704 for an unknown collation, and with
     /// 42804 if the type has none.
-    fn named_collation(&self, name: &[String], of: u32) -> Result<u32>;
+    fn named_collation(&self, name: &[String], type_oid: u32) -> Result<u32>;
     /// Returns the oid of the collation of a table's column, unless it has none or the default one.
     fn column_collation(&self, table: u32, column: &str) -> Option<u32>;
     /// Returns the position of a table of `pg_catalog` among PostgreSQL 15's system relations.
@@ -100,36 +100,36 @@ pub(crate) fn condition_states(name: &str) -> Vec<String> {
 }
 
 /// Describes a type as the type of a variable.
-fn variable_type(of: u32, modifier: i32) -> Type {
-    let class = match of {
+fn variable_type(type_oid: u32, modifier: i32) -> Type {
+    let class = match type_oid {
         oid::RECORD => TypeClass::Record,
-        _ if types::is_complex(types::base(of)) => TypeClass::Composite,
+        _ if types::is_complex(types::base(type_oid)) => TypeClass::Composite,
         _ => TypeClass::Scalar,
     };
-    Type { oid: of, modifier, class, collation: 0 }
+    Type { oid: type_oid, modifier, class, collation: 0 }
 }
 
 /// Returns the type of a variable with the row type of a system table. rupg's type has the columns of a later
 /// PostgreSQL, so this is a `record` whose modifier is the result of [`BodyEnv::system_table`].
-fn system_row_type(of: u32, env: &dyn BodyEnv) -> Type {
-    let place = types::row(of).and_then(|row| env.system_table(row.name));
+fn system_row_type(type_oid: u32, env: &dyn BodyEnv) -> Type {
+    let place = types::row(type_oid).and_then(|row| env.system_table(row.name));
     place.map_or(Type::RECORD, |place| Type { modifier: place as i32, class: TypeClass::Composite, ..Type::RECORD })
 }
 
 /// Looks up `table.column%TYPE`, which has the column's collation.
 fn column_type(parts: &[&str], env: &dyn BodyEnv) -> Result<Option<Type>> {
     let Some((column, table)) = parts.split_last() else { return Ok(None) };
-    let Some((of, modifier)) = rupg_analyze::column_type(env, table, column)? else { return Ok(None) };
+    let Some((type_oid, modifier)) = rupg_analyze::column_type(env, table, column)? else { return Ok(None) };
     let collation = rupg_analyze::relation_by_names(env, table)?.and_then(|table| env.column_collation(table, column));
-    Ok(Some(Type { collation: collation.unwrap_or(0), ..variable_type(of, modifier) }))
+    Ok(Some(Type { collation: collation.unwrap_or(0), ..variable_type(type_oid, modifier) }))
 }
 
 /// Looks up the type of a declaration; see [`Resolver::data_type`].
 pub(crate) fn declared_type(name: &TypeName, env: &dyn BodyEnv) -> Result<Option<Type>> {
     let found = match name {
         TypeName::Written(text) => {
-            let (of, modifier) = rupg_analyze::parse_type(text, env)??;
-            Some(variable_type(of, modifier))
+            let (type_oid, modifier) = rupg_analyze::parse_type(text, env)??;
+            Some(variable_type(type_oid, modifier))
         }
         TypeName::Column(parts) => column_type(&Vec::from_iter(parts.iter().map(String::as_str)), env)?,
         TypeName::Row(parts) => {
@@ -138,8 +138,8 @@ pub(crate) fn declared_type(name: &TypeName, env: &dyn BodyEnv) -> Result<Option
             Some(variable_type(row.ok_or_else(|| Error::new(SqlState::UNDEFINED_TABLE, message()))?, -1))
         }
     };
-    let is_system = |it: &Type| it.class == TypeClass::Composite && it.oid < FIRST_NORMAL_OID;
-    Ok(found.map(|it| if is_system(&it) { system_row_type(it.oid, env) } else { it }))
+    let is_system = |data_type: &Type| data_type.class == TypeClass::Composite && data_type.oid < FIRST_NORMAL_OID;
+    Ok(found.map(|relation| if is_system(&relation) { system_row_type(relation.oid, env) } else { relation }))
 }
 
 /// Returns what the extra check `name` does under these custom settings; `None` if it is off.
@@ -165,17 +165,17 @@ impl Resolver for CatalogResolver<'_> {
         Ok(found)
     }
 
-    fn check_variable(&self, name: &str, of: Type) -> Result<(), Report> {
-        if of.oid == oid::RECORD || types::row(of.oid).is_none_or(|row| row.kind != b'p') {
+    fn check_variable(&self, name: &str, data_type: Type) -> Result<(), Report> {
+        if data_type.oid == oid::RECORD || types::row(data_type.oid).is_none_or(|row| row.kind != b'p') {
             return Ok(());
         }
-        let message = format!("variable \"{name}\" has pseudo-type {}", types::name(of.oid));
+        let message = format!("variable \"{name}\" has pseudo-type {}", types::name(data_type.oid));
         Err(report_of(&Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)))
     }
 
-    fn collation(&self, name: &[&str], of: Type) -> Result<u32, Report> {
+    fn collation(&self, name: &[&str], data_type: Type) -> Result<u32, Report> {
         let name = Vec::from_iter(name.iter().map(|part| (*part).to_owned()));
-        self.env.named_collation(&name, of.oid).map_err(|error| report_of(&error))
+        self.env.named_collation(&name, data_type.oid).map_err(|error| report_of(&error))
     }
 
     fn check_syntax(&self, statement: &str) -> Result<(), Report> {
@@ -230,8 +230,8 @@ pub(crate) fn declared_parameters(function: &Function) -> &[u32] {
 }
 
 /// Returns the signature of a function for these types of all its parameters, and this type of its result.
-pub(crate) fn signature(function: &Function, parameters: &[u32], gives: u32, options: Options) -> Signature {
-    let variable = |names: Vec<String>, of: u32| Parameter { names, data_type: variable_type(of, -1) };
+pub(crate) fn signature(function: &Function, parameters: &[u32], result_type: u32, options: Options) -> Signature {
+    let variable = |names: Vec<String>, type_oid: u32| Parameter { names, data_type: variable_type(type_oid, -1) };
     let mut variables = Vec::from_iter(parameters.iter().enumerate().map(|(at, of)| {
         let name = function.argnames.get(at).filter(|name| !name.is_empty()).cloned();
         variable(std::iter::once(format!("${}", at + 1)).chain(name).collect(), *of)
@@ -246,7 +246,7 @@ pub(crate) fn signature(function: &Function, parameters: &[u32], gives: u32, opt
     };
     variables.extend(special.iter().map(|(name, of)| variable(vec![(*name).to_owned()], *of)));
     if returns == Returns::Value && types::is_polymorphic(function.rettype) {
-        variables.push(variable(vec!["$0".to_owned()], gives));
+        variables.push(variable(vec!["$0".to_owned()], result_type));
     }
     let (name, is_set) = (function.name.clone(), function.retset);
     Signature { name, parameters: variables, returns, is_set, is_validated: false, options }
@@ -275,12 +275,12 @@ pub(crate) fn validate(function: &Function, env: &dyn BodyEnv) -> Result<Vec<Err
         let message = "event trigger functions cannot have declared arguments";
         return Err(Error::new(SqlState::INVALID_FUNCTION_DEFINITION, message).with_context(line));
     }
-    let example = |of: u32| match of {
+    let example = |type_oid: u32| match type_oid {
         oid::ANYARRAY | oid::ANYCOMPATIBLEARRAY => oid::INT4_ARRAY,
         oid::ANYRANGE | oid::ANYCOMPATIBLERANGE => INT4_RANGE,
         oid::ANYMULTIRANGE | oid::ANYCOMPATIBLEMULTIRANGE => INT4_MULTIRANGE,
-        _ if types::is_polymorphic(of) => oid::INT4,
-        _ => of,
+        _ if types::is_polymorphic(type_oid) => oid::INT4,
+        _ => type_oid,
     };
     let parameters = Vec::from_iter(declared_parameters(function).iter().copied().map(example));
     let signature = signature(function, &parameters, example(function.rettype), Options::default());

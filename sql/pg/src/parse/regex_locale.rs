@@ -93,7 +93,8 @@ pub(crate) fn pattern_arguments(function: u32, arguments: &[Value], is_icu: bool
     let (Some(place), [Value::Text(subject), Value::Text(pattern), ..]) = (flags_of(function), arguments) else {
         return Ok(Cow::Borrowed(arguments));
     };
-    let differs_in_ascii = || pattern.contains("[:punct:]") || subject.contains(|own: char| SEPARATORS.contains(&own));
+    let differs_in_ascii =
+        || pattern.contains("[:punct:]") || subject.contains(|character: char| SEPARATORS.contains(&character));
     if subject.is_ascii() && !(is_icu && differs_in_ascii()) {
         return Ok(Cow::Borrowed(arguments));
     }
@@ -102,11 +103,13 @@ pub(crate) fn pattern_arguments(function: u32, arguments: &[Value], is_icu: bool
     match place {
         FlagSource::Fixed(fixed) => flags += fixed,
         FlagSource::Argument(first) => {
-            if let Some(Value::Text(given)) = changed.iter_mut().skip(first).find(|it| matches!(it, Value::Text(_))) {
-                flags += given;
+            if let Some(Value::Text(text)) =
+                changed.iter_mut().skip(first).find(|value| matches!(value, Value::Text(_)))
+            {
+                flags += text;
                 // The flag `q` means that the pattern is a literal string. Remove it, because the function `extended`
                 // below turns that string into an escaped regular expression.
-                given.retain(|flag| flag != 'q');
+                text.retain(|flag| flag != 'q');
             }
         }
     }
@@ -292,7 +295,9 @@ impl PatternExpander {
             "d" | "D" => "digit",
             other => other,
         };
-        let Some((_, members)) = ICU_CLASSES.iter().find(|(known, _)| *known == name) else { return String::new() };
+        let Some((_, members)) = ICU_CLASSES.iter().find(|(candidate, _)| *candidate == name) else {
+            return String::new();
+        };
         self.letters.iter().filter(|letter| members.is_match(letter.encode_utf8(&mut [0; 4]))).collect()
     }
 

@@ -5,8 +5,8 @@ use rupg_catalog::Column;
 use rupg_func::Session;
 
 /// The fields of a composite type; none for another type.
-pub(crate) fn fields(of: u32, session: &dyn Session) -> impl Iterator<Item = &Column> {
-    let row = rupg_analyze::types::row(rupg_func::base_type(of));
+pub(crate) fn fields(type_oid: u32, session: &dyn Session) -> impl Iterator<Item = &Column> {
+    let row = rupg_analyze::types::row(rupg_func::base_type(type_oid));
     let relation = row.and_then(|row| session.catalog()?.relation(row.relid));
     relation.into_iter().flat_map(|relation| &relation.columns).filter(|column| !column.dropped)
 }

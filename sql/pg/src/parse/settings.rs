@@ -32,7 +32,7 @@ const OTHER_LISTS: [&str; 7] = [
 pub fn spelling(name: &str) -> &str {
     ["DateStyle", "IntervalStyle", "TimeZone"]
         .into_iter()
-        .find(|known| known.eq_ignore_ascii_case(name))
+        .find(|candidate| candidate.eq_ignore_ascii_case(name))
         .unwrap_or(name)
 }
 
@@ -152,7 +152,7 @@ impl FromCurrent {
         let (tokens, mut edits) = (Tokens::new(&self.text), Edits::default());
         let is_clause = |at: &usize| tokens.is(*at, &["from"]) && tokens.is(at + 1, &["current"]);
         for (at, (name, value)) in (0..tokens.all.len()).filter(is_clause).zip(self.names.iter().zip(values)) {
-            let is_list = NAME_LISTS.iter().any(|known| known.eq_ignore_ascii_case(name));
+            let is_list = NAME_LISTS.iter().any(|setting_name| setting_name.eq_ignore_ascii_case(name));
             let items = if is_list { schemas_of(value) } else { vec![value.clone()] };
             let literals = Vec::from_iter(items.iter().map(|item| format!("'{}'", item.replace('\'', "''"))));
             edits.replace(tokens.span(at..at + 2), format!("TO {}", literals.join(", ")));

@@ -26,7 +26,7 @@ impl<'a> Tokens<'a> {
     /// keyword.
     pub(crate) fn is(&self, at: usize, words: &[&str]) -> bool {
         let (word, before) = (self.word(at), self.word(at.wrapping_sub(1)));
-        words.iter().any(|known| word.eq_ignore_ascii_case(known))
+        words.iter().any(|candidate| word.eq_ignore_ascii_case(candidate))
             && !(word.starts_with(char::is_alphabetic) && (before == "." || before.eq_ignore_ascii_case("as")))
     }
 
@@ -90,8 +90,8 @@ impl Edits {
 
     /// Adds a replacement, unless it repeats or overlaps an earlier one.
     pub(crate) fn replace(&mut self, range: Range<usize>, text: String) {
-        let at = self.0.partition_point(|(known, _)| known.end <= range.start);
-        let repeats = self.0[..at].last().is_some_and(|known| known.0 == range && known.1 == text);
+        let at = self.0.partition_point(|(edited, _)| edited.end <= range.start);
+        let repeats = self.0[..at].last().is_some_and(|edit| edit.0 == range && edit.1 == text);
         if !repeats && self.0.get(at).is_none_or(|(next, _)| range.end <= next.start) {
             self.0.insert(at, (range, text));
         }

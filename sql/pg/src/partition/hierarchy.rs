@@ -50,7 +50,8 @@ impl AnalyzerCatalog {
         for ((column, collation), mut expr) in columns.iter_mut().zip(&mut collations).zip(key_expressions(table).ok()?)
         {
             *column = column_of(without_collate(&expr)).unwrap_or(0);
-            let derived = put_into_expression(&mut expr, table.oid, self).ok().and_then(|own| own.collation_oid());
+            let derived =
+                put_into_expression(&mut expr, table.oid, self).ok().and_then(|collation| collation.collation_oid());
             *collation = derived.unwrap_or(*collation);
         }
         Some(PartitionKey { strategy: key.strategy.code(), columns, classes, collations })
@@ -227,9 +228,9 @@ impl AnalyzerCatalog {
             _ if bound_spec.is_default => PartitionBound::Default,
             b'h' => PartitionBound::Hash { modulus: bound_spec.modulus, remainder: bound_spec.remainder },
             b'l' => {
-                let of = types.first().copied().unwrap_or_default();
+                let type_oid = types.first().copied().unwrap_or_default();
                 PartitionBound::List(
-                    bound_spec.listdatums.iter().map(|node| constant(node, of)).collect::<Result<_>>()?,
+                    bound_spec.listdatums.iter().map(|node| constant(node, type_oid)).collect::<Result<_>>()?,
                 )
             }
             _ => PartitionBound::Range {

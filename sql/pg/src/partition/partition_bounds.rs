@@ -87,8 +87,8 @@ impl Bound {
         matches!(self, Bound::Hash { modulus, remainder } if hash % modulus == *remainder)
     }
 
-    fn read(stored: &PartitionBound, of: &PartitionBounds) -> Result<Bound> {
-        let value = |key: usize, stored: &str| constant(stored).map(|value| of.collated(key, &value).into_owned());
+    fn read(stored: &PartitionBound, bounds: &PartitionBounds) -> Result<Bound> {
+        let value = |key: usize, stored: &str| constant(stored).map(|value| bounds.collated(key, &value).into_owned());
         let edge = |(key, datum): (usize, &RangeDatum)| match datum {
             RangeDatum::MinValue => Ok(Edge::Min),
             RangeDatum::MaxValue => Ok(Edge::Max),
@@ -103,7 +103,7 @@ impl Bound {
             },
             PartitionBound::List(all) => Bound::List(
                 all.iter()
-                    .map(|one| one.as_deref().map_or(Ok(Value::Null), |own| value(0, own)))
+                    .map(|one| one.as_deref().map_or(Ok(Value::Null), |bound| value(0, bound)))
                     .collect::<Result<_>>()?,
             ),
             PartitionBound::Range { lower, upper } => Bound::Range { lower: edges(lower)?, upper: edges(upper)? },
@@ -127,7 +127,7 @@ impl PartitionBounds {
             overrides::replace_calls(expr);
             let collator = collations::put_into_expression(expr, table, names)?.collator();
             let is_hashed = key.strategy == PartStrategy::Hash;
-            if is_hashed && collator.is_some_and(|own| !own.is_deterministic()) {
+            if is_hashed && collator.is_some_and(|collator| !collator.is_deterministic()) {
                 return Err(not_yet("hash partitioning under a nondeterministic collation"));
             }
             collators.push(collator.filter(|_| !is_hashed && is_collated_class(&key.classes, collators.len())));
@@ -204,8 +204,9 @@ impl PartitionBounds {
                     key.iter().enumerate().map(|(at, value)| Edge::Value(self.collated(at, value).into_owned()));
                 let place = Vec::from_iter(place);
                 let is_reached = |edge: &[Edge]| self.place_order(edge, &place).is_le();
-                let at =
-                    self.bounds.partition_point(|own| matches!(own, Bound::Range { upper, .. } if is_reached(upper)));
+                let at = self
+                    .bounds
+                    .partition_point(|bound| matches!(bound, Bound::Range { upper, .. } if is_reached(upper)));
                 matches!(self.bounds.get(at), Some(Bound::Range { lower, .. }) if is_reached(lower)).then_some(at)
             }
             _ => None,

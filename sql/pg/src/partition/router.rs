@@ -108,7 +108,7 @@ impl PartitionRouter {
 
     fn level(&mut self, table: u32, runtime: &Runtime<'_>) -> Result<&Level> {
         Ok(match self.levels.entry(table) {
-            Entry::Occupied(known) => known.into_mut(),
+            Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(slot) => slot.insert(Level::new(table, runtime.shared_names()?)?),
         })
     }
@@ -124,7 +124,8 @@ fn convert(mut row: Vec<Value>, from: &Relation, to: &Relation) -> Vec<Value> {
     if from.columns.iter().map(|column| &column.name).eq(to.columns.iter().map(|column| &column.name)) {
         return row;
     }
-    let positions = to.columns.iter().map(|column| from.columns.iter().position(|own| own.name == column.name));
+    let positions =
+        to.columns.iter().map(|column| from.columns.iter().position(|candidate| candidate.name == column.name));
     let mut take = |at: usize| Some(std::mem::replace(row.get_mut(at)?, Value::Null));
     positions.map(|at| at.and_then(&mut take).unwrap_or(Value::Null)).collect()
 }

@@ -63,8 +63,8 @@ fn table_oids(query: &mut Query) {
                     // Replace `tableoid` with `oidsmaller(tableoid, <PostgreSQL's oid>)`. This always yields
                     // PostgreSQL's oid, because FlareDB's internal oid is greater. A plain constant would be wrong:
                     // `tableoid` must be NULL in the unmatched rows of an outer join.
-                    let shown = Expr { kind: ExprKind::Const(Value::Oid(shown_oid(*oid))), ..expr.clone() };
-                    let (oid, args) = (OID_SMALLER, vec![expr.clone(), shown]);
+                    let constant = Expr { kind: ExprKind::Const(Value::Oid(shown_oid(*oid))), ..expr.clone() };
+                    let (oid, args) = (OID_SMALLER, vec![expr.clone(), constant]);
                     expr.kind =
                         ExprKind::Func(Func { oid, args, form: FuncForm::Call, variadic: false, retset: false });
                     return true;
@@ -125,14 +125,16 @@ pub(crate) fn put_into_text(
     let hiding = |name: &str| {
         let catalog = names.catalog();
         let has_name = |schema: &&String| {
-            catalog.schema_by_name(schema).is_some_and(|own| catalog.relation_by_name(own.oid, name).is_some())
+            catalog
+                .schema_by_name(schema)
+                .is_some_and(|schema_row| catalog.relation_by_name(schema_row.oid, name).is_some())
         };
         before.iter().filter(|schema| !schema.starts_with("pg_temp_")).find(has_name).cloned()
     };
     let (mut queries, mut names_toast) = (BTreeSet::new(), false);
     each_node(node, &mut |node| {
-        if let Node::RangeVar(own) = node {
-            names_toast |= own.schemaname.as_deref().is_some_and(|schema| schema.starts_with("pg_toast"));
+        if let Node::RangeVar(range_var) = node {
+            names_toast |= range_var.schemaname.as_deref().is_some_and(|schema| schema.starts_with("pg_toast"));
         }
         if let Node::CommonTableExpr(query) = node {
             queries.extend(query.ctename.as_deref().map(str::to_owned));
@@ -149,7 +151,7 @@ pub(crate) fn put_into_text(
             let at = relations::place_inside(schema, name).filter(|_| schema.is_some() || !queries.contains(name));
             let Some(at) = at else { return };
             match hiding(name).filter(|_| schema.is_none()) {
-                Some(own) => relation.schemaname = Some(own.as_str().into()),
+                Some(found_schema) => relation.schemaname = Some(found_schema.as_str().into()),
                 None => {
                     let alias = relation.alias.as_ref().and_then(|alias| alias.aliasname.as_deref());
                     aliases.insert(alias.unwrap_or(name).to_owned());
@@ -190,7 +192,7 @@ pub(crate) fn put_in(query: &mut Query, names: &Arc<AnalyzerCatalog>) -> Result<
     each_relation(query, &mut |relation| {
         let plain = relation.subquery.is_none() && relation.function.is_none() && relation.values.is_none();
         if plain && relation.cte.is_none() && (1..FIRST_NORMAL_OID).contains(&relation.oid) {
-            if !found.iter().any(|(known, _)| *known == relation.oid) {
+            if !found.iter().any(|(candidate, _)| *candidate == relation.oid) {
                 let column = |column: &rupg_analyze::Column| Column::new(column.name.as_str(), column.ty, -1, 0);
                 found.push((relation.oid, relation.columns.iter().map(column).collect()));
             }
@@ -272,7 +274,7 @@ impl AnalyzerCatalog {
     fn system_schema(&mut self, name: &str) -> Result<u32> {
         match self.catalog().schema_by_name(name) {
             _ if name == relations::PG_CATALOG => Ok(PG_CATALOG),
-            Some(known) => Ok(known.oid),
+            Some(schema) => Ok(schema.oid),
             None => self.catalog_mut().create_schema(name, OWNER),
         }
     }

@@ -82,7 +82,7 @@ pub fn all() -> &'static [SystemRelation] {
 
 /// Returns the position of a system relation in `all()`.
 pub(crate) fn place(schema: &str, name: &str) -> Option<usize> {
-    RELATIONS.iter().position(|known| known.name == name && known.schema == schema)
+    RELATIONS.iter().position(|relation| relation.name == name && relation.schema == schema)
 }
 
 /// Looks up a system relation by schema and name.

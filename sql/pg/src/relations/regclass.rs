@@ -31,9 +31,11 @@ pub(crate) fn input(text: &str, parsed: Result<Value>, session: &dyn Session) ->
 pub(crate) fn output(oid: u32, session: &dyn Session) -> Option<String> {
     let (schema, name) = system_name(oid).or_else(|| {
         let catalog = session.catalog()?;
-        let own = catalog.relation(oid).filter(|own| !oids::is_system(oid) && is_system_name(&own.name))?;
-        let schema = if own.namespace == oids::PUBLIC { "public" } else { &catalog.schema(own.namespace)?.name };
-        Some((schema.to_owned(), own.name.clone()))
+        let relation =
+            catalog.relation(oid).filter(|relation| !oids::is_system(oid) && is_system_name(&relation.name))?;
+        let schema =
+            if relation.namespace == oids::PUBLIC { "public" } else { &catalog.schema(relation.namespace)?.name };
+        Some((schema.to_owned(), relation.name.clone()))
     })?;
     Some(match first_on_path(&name, session) == Some(oid) {
         true => quote_identifier(&name),
@@ -43,21 +45,26 @@ pub(crate) fn output(oid: u32, session: &dyn Session) -> Option<String> {
 
 /// Returns the text form of a `regtype` that is the row type of a relation, or an array of it, if the statement's
 /// catalog has only that relation's name.
-pub(crate) fn row_type_name(of: u32, session: &dyn Session) -> Option<String> {
-    let catalog = session.catalog().filter(|catalog| catalog.type_by_oid(of).is_none())?;
-    let relation = oids::table_of_type(of).map(oids::oid_of).or(oids::object_of(of).map(oids::oid_of_relation))?;
-    let own = catalog.relation(relation)?;
-    let brackets =
-        if of == oids::row_type(relation) { "" } else { (of == oids::row_type_array(relation)).then_some("[]")? };
-    let schema = if own.namespace == oids::PUBLIC { "public" } else { &catalog.schema(own.namespace)?.name };
-    Some(match first_on_path(&own.name, session) == Some(relation) {
-        true => format!("{}{brackets}", quote_identifier(&own.name)),
-        false => format!("{}.{}{brackets}", quote_identifier(schema), quote_identifier(&own.name)),
+pub(crate) fn row_type_name(type_oid: u32, session: &dyn Session) -> Option<String> {
+    let catalog = session.catalog().filter(|catalog| catalog.type_by_oid(type_oid).is_none())?;
+    let relation =
+        oids::table_of_type(type_oid).map(oids::oid_of).or(oids::object_of(type_oid).map(oids::oid_of_relation))?;
+    let relation_row = catalog.relation(relation)?;
+    let brackets = if type_oid == oids::row_type(relation) {
+        ""
+    } else {
+        (type_oid == oids::row_type_array(relation)).then_some("[]")?
+    };
+    let schema =
+        if relation_row.namespace == oids::PUBLIC { "public" } else { &catalog.schema(relation_row.namespace)?.name };
+    Some(match first_on_path(&relation_row.name, session) == Some(relation) {
+        true => format!("{}{brackets}", quote_identifier(&relation_row.name)),
+        false => format!("{}.{}{brackets}", quote_identifier(schema), quote_identifier(&relation_row.name)),
     })
 }
 
 fn is_system_name(name: &str) -> bool {
-    super::all().iter().any(|known| known.name == name)
+    super::all().iter().any(|relation| relation.name == name)
 }
 
 /// Returns the schema and the name of a system relation, of its TOAST table, or of that table's index.
@@ -65,8 +72,8 @@ fn system_name(oid: u32) -> Option<(String, String)> {
     if oid >= rupg_catalog::FIRST_NORMAL_OID {
         return None;
     }
-    if let Some(known) = super::all().iter().find(|known| known.oid == oid) {
-        return Some((known.schema.to_owned(), known.name.to_owned()));
+    if let Some(relation) = super::all().iter().find(|relation| relation.oid == oid) {
+        return Some((relation.schema.to_owned(), relation.name.to_owned()));
     }
     let (owner, toast) = TOAST_TABLES.into_iter().find(|(_, toast)| [*toast, *toast + 1].contains(&oid))?;
     Some((PG_TOAST.to_owned(), format!("pg_toast_{owner}{}", if oid == toast { "" } else { "_index" })))
@@ -75,7 +82,7 @@ fn system_name(oid: u32) -> Option<(String, String)> {
 /// The inverse of [`system_name`].
 fn system_oid(schema: &str, name: &str) -> Option<u32> {
     if schema != PG_TOAST {
-        return super::named(schema, name).map(|known| known.oid);
+        return super::named(schema, name).map(|relation| relation.oid);
     }
     let number = name.strip_prefix("pg_toast_")?;
     let (number, offset) = number.strip_suffix("_index").map_or((number, 0), |number| (number, 1));
@@ -92,7 +99,7 @@ fn first_on_path(name: &str, session: &dyn Session) -> Option<u32> {
         system_oid(schema, name).or_else(|| {
             let catalog = session.catalog()?;
             let namespace = if schema == "public" { oids::PUBLIC } else { catalog.schema_by_name(schema)?.oid };
-            catalog.relation_by_name(namespace, name).map(|own| own.oid)
+            catalog.relation_by_name(namespace, name).map(|relation| relation.oid)
         })
     })
 }
@@ -104,7 +111,7 @@ mod tests {
     #[test]
     fn names_and_oids_correspond() {
         let toast = TOAST_TABLES.into_iter().flat_map(|(_, toast)| [toast, toast + 1]);
-        for oid in super::super::all().iter().map(|known| known.oid).chain(toast) {
+        for oid in super::super::all().iter().map(|relation| relation.oid).chain(toast) {
             let (schema, name) = system_name(oid).unwrap();
             assert_eq!(system_oid(&schema, &name), Some(oid));
         }

@@ -139,7 +139,7 @@ impl Routines {
                 return Routines::new(names);
             }
             RECENT.with_borrow_mut(|recent| {
-                promote(recent, |known| known.serve(names)).unwrap_or_else(|| {
+                promote(recent, |cached| cached.serve(names)).unwrap_or_else(|| {
                     let routines = Routines::new(names);
                     push_front(recent, &routines, MAX_ROUTINES);
                     routines
@@ -176,8 +176,8 @@ impl Routines {
         let viewer =
             runtime.host().authority().map_or_else(|| CatalogViewKey::Path(runtime.schemas()), CatalogViewKey::Session);
         let is_same = |view: &CatalogView| match (&view.viewer, &viewer) {
-            (CatalogViewKey::Session(known), CatalogViewKey::Session(now)) => Arc::ptr_eq(known, now),
-            (CatalogViewKey::Path(known), CatalogViewKey::Path(now)) => known == now,
+            (CatalogViewKey::Session(cached), CatalogViewKey::Session(now)) => Arc::ptr_eq(cached, now),
+            (CatalogViewKey::Path(cached), CatalogViewKey::Path(now)) => cached == now,
             _ => false,
         };
         if let Some(view) = promote(&mut self.views.borrow_mut(), is_same) {
@@ -211,7 +211,8 @@ impl Routines {
     /// `regclass`.
     fn current_names(&self, session: &dyn StatementHost) -> Result<Arc<AnalyzerCatalog>> {
         let (callers, mut texts) = (self.callers_names.catalog(), Vec::from_iter(self.texts.borrow().iter().cloned()));
-        let is_open = |of: &u32| *of == rupg_types::oid::RECORD || rupg_analyze::types::is_polymorphic(*of);
+        let is_open =
+            |type_oid: &u32| *type_oid == rupg_types::oid::RECORD || rupg_analyze::types::is_polymorphic(*type_oid);
         let takes_any_type = callers.functions().any(|function| function.argtypes.iter().any(is_open));
         let relations = || callers.relations().filter(|_| takes_any_type);
         texts.extend(relations().any(|relation| relation.columns.is_empty()).then(|| "regclass".to_owned()));

@@ -127,10 +127,10 @@ impl<'a> Frame<'a> {
         let atomic = prepared.nested.is_dynamic.then(|| runtime.call_scope().atomic());
         let scope = atomic.as_ref().unwrap_or(runtime.call_scope());
         let count = if let Some(expressions) = &prepared.expressions {
-            let own = atomic
+            let body_runtime = atomic
                 .as_ref()
                 .map(|scope| runtime.for_body(&self.view().names, scope, Rc::<Routines>::clone(&self.routines)));
-            let mut environment = RowEnvironment::new(&[], parameters, own.as_ref().unwrap_or(&runtime));
+            let mut environment = RowEnvironment::new(&[], parameters, body_runtime.as_ref().unwrap_or(&runtime));
             sink(expressions.iter().map(|expression| expression.eval(&mut environment)).collect::<Result<_>>()?)?;
             1
         } else if runtime.host().statements().is_none() && statement.relations().is_empty() {

@@ -61,16 +61,16 @@ impl Functions for UserFunctions {
         &self,
         runtime: &Runtime<'_>,
         function: u32,
-        (types, gives): (&[u32], u32),
+        (types, result_type): (&[u32], u32),
         arguments: &[Value],
     ) -> Result<Vec<Value>> {
         // Recognising an extension's function takes a linear search, so a function with a body is ruled out first.
-        let own = runtime.names().and_then(|names| names.catalog().function(function));
-        if !own.is_some_and(|own| matches!(own.lang, SQL | PLPGSQL)) {
+        let user_function = runtime.names().and_then(|names| names.catalog().function(function));
+        if !user_function.is_some_and(|definition| matches!(definition.lang, SQL | PLPGSQL)) {
             if let Some(name) = crate::functions::overrides::of_extension(function) {
-                return runtime.host().call(name, types, arguments, gives).map(|value| vec![value]);
+                return runtime.host().call(name, types, arguments, result_type).map(|value| vec![value]);
             }
-            let call = rupg_func::Call { session: runtime, args: types, ret: gives, variadic: false, want: None };
+            let call = rupg_func::Call { session: runtime, args: types, ret: result_type, variadic: false, want: None };
             if let Some(values) = extensions::call(function, &call, arguments) {
                 return values;
             }
@@ -78,22 +78,23 @@ impl Functions for UserFunctions {
         let list = column_definitions::of_call(function, arguments);
         let count = arguments.len() - usize::from(list.is_some());
         let (types, arguments) = (types.get(..count).unwrap_or(types), &arguments[..count]);
-        let known = definition(runtime, function)?;
-        let resolved = call_types::arguments(known, types, arguments, runtime)?;
+        let known_definition = definition(runtime, function)?;
+        let resolved = call_types::arguments(known_definition, types, arguments, runtime)?;
         let (types, arguments) = resolved.as_ref().map_or((types, arguments), |(types, values)| (types, values));
-        if known.lang != SQL {
-            let call = |frame: &Frame<'_>| match is_code(known) {
-                true => plpgsql::inline(frame, &known.src, false),
-                false => plpgsql::function(frame, known, (types, gives), arguments, list),
+        if known_definition.lang != SQL {
+            let call = |frame: &Frame<'_>| match is_code(known_definition) {
+                true => plpgsql::inline(frame, &known_definition.src, false),
+                false => plpgsql::function(frame, known_definition, (types, result_type), arguments, list),
             };
-            return in_frame(runtime, known, call)?.into_values();
+            return in_frame(runtime, known_definition, call)?.into_values();
         }
-        let (mut values, has_one_column) =
-            in_frame(runtime, known, |frame| sql::call(frame, known, (types, gives), arguments))?;
+        let (mut values, has_one_column) = in_frame(runtime, known_definition, |frame| {
+            sql::call(frame, known_definition, (types, result_type), arguments)
+        })?;
         if has_one_column {
-            call_types::check_whole_rows(&values, known, (types, gives), list.as_deref(), runtime)?;
+            call_types::check_whole_rows(&values, known_definition, (types, result_type), list.as_deref(), runtime)?;
         }
-        call_types::coerce_results(&mut values, known, (types, gives), list, runtime)?;
+        call_types::coerce_results(&mut values, known_definition, (types, result_type), list, runtime)?;
         Ok(values)
     }
 
@@ -101,31 +102,35 @@ impl Functions for UserFunctions {
         &self,
         runtime: &Runtime<'_>,
         function: u32,
-        (types, gives): (&[u32], u32),
+        (types, result_type): (&[u32], u32),
         arguments: &[Value],
         is_in_from: bool,
     ) -> Result<Option<Box<dyn ValueStream>>> {
-        let known = runtime.host().statements().and_then(|_| runtime.names()?.catalog().function(function));
+        let definition = runtime.host().statements().and_then(|_| runtime.names()?.catalog().function(function));
         // In FROM, a function's SET clause must apply to the whole call, so such an SQL function is not streamed.
-        let streams = |known: &&Function| {
-            known.lang == PLPGSQL || (known.lang == SQL && (!is_in_from || known.config.is_empty()))
+        let streams = |known_function: &&Function| {
+            known_function.lang == PLPGSQL
+                || (known_function.lang == SQL && (!is_in_from || known_function.config.is_empty()))
         };
-        let Some(known) = known.filter(streams) else {
+        let Some(definition) = definition.filter(streams) else {
             return Ok(None);
         };
         let list = column_definitions::of_call(function, arguments);
         let count = arguments.len() - usize::from(list.is_some());
         let (types, arguments) = (types.get(..count).unwrap_or(types), &arguments[..count]);
-        let resolved = call_types::arguments(known, types, arguments, runtime)?;
+        let resolved = call_types::arguments(definition, types, arguments, runtime)?;
         let (types, arguments) = resolved.as_ref().map_or((types, arguments), |(types, values)| (types, values));
-        if known.lang == PLPGSQL {
+        if definition.lang == PLPGSQL {
             // The function runs to its end, and its values wait in a store that can spill to disk.
-            let set =
-                in_frame(runtime, known, |frame| plpgsql::function(frame, known, (types, gives), arguments, list))?;
+            let set = in_frame(runtime, definition, |frame| {
+                plpgsql::function(frame, definition, (types, result_type), arguments, list)
+            })?;
             return Ok(Some(Box::new(set)));
         }
-        let rows = in_frame(runtime, known, |frame| sql::start(frame, known, (types, gives), arguments, true))?;
-        Ok(Some(Box::new(SqlSetCall { function, types: types.to_vec(), gives, list, rows })))
+        let rows = in_frame(runtime, definition, |frame| {
+            sql::start(frame, definition, (types, result_type), arguments, true)
+        })?;
+        Ok(Some(Box::new(SqlSetCall { function, types: types.to_vec(), gives: result_type, list, rows })))
     }
 
     fn query(&self, runtime: &Runtime<'_>, text: &str) -> Result<(Vec<u32>, Rows)> {
@@ -170,8 +175,8 @@ impl ValueStream for SqlSetCall {
 }
 
 fn definition<'r>(runtime: &'r Runtime<'_>, function: u32) -> Result<&'r Function> {
-    let known = runtime.shared_names()?.catalog().function(function);
-    known.ok_or_else(|| Error::internal(format!("cache lookup failed for function {function}")))
+    let known_function = runtime.shared_names()?.catalog().function(function);
+    known_function.ok_or_else(|| Error::internal(format!("cache lookup failed for function {function}")))
 }
 
 /// Returns whether the function is the temporary one that holds the code of a DO block.

@@ -75,7 +75,7 @@ pub(super) fn call(
 pub(super) fn start(
     frame: &Frame<'_>,
     function: &Function,
-    (types, gives): (&[u32], u32),
+    (types, result_type): (&[u32], u32),
     arguments: &[Value],
     is_lazy: bool,
 ) -> Result<ResultRows> {
@@ -95,16 +95,16 @@ pub(super) fn start(
                 let parts = prepare_with_rules(frame, (function.oid, at), types).and_then(|parts| parts.ok_or(error));
                 for (part, is_main) in parts.map_err(context)? {
                     let rows = frame.run(&part, arguments, None).map_err(context)?;
-                    if is_main && at + 1 == script.statements.len() && gives != VOID {
+                    if is_main && at + 1 == script.statements.len() && result_type != VOID {
                         result.rows = rows.into_iter();
-                        result.fields = result_fields(function, &part.types, gives);
+                        result.fields = result_fields(function, &part.types, result_type);
                     }
                 }
                 continue;
             }
             prepared => prepared.map_err(context)?,
         };
-        if at + 1 < script.statements.len() || gives == VOID {
+        if at + 1 < script.statements.len() || result_type == VOID {
             frame.run(&prepared, arguments, None).map_err(context)?;
             continue;
         }
@@ -118,14 +118,14 @@ pub(super) fn start(
             result.rows =
                 frame.run(&prepared, arguments, (!function.retset).then_some(1)).map_err(context)?.into_iter();
         }
-        result.fields = result_fields(function, &prepared.types, gives);
+        result.fields = result_fields(function, &prepared.types, result_type);
     }
     Ok(result)
 }
 
 /// Returns the types of the fields of the function's result, if the `columns` of its last statement make one row value.
-fn result_fields(function: &Function, columns: &[u32], gives: u32) -> Option<Vec<u32>> {
-    (function.kind == b'p' || builds_row(columns, gives)).then(|| columns.to_vec())
+fn result_fields(function: &Function, columns: &[u32], result_type: u32) -> Option<Vec<u32>> {
+    (function.kind == b'p' || builds_row(columns, result_type)).then(|| columns.to_vec())
 }
 
 /// The statements that rules have made of one statement, with true for the one that gives its result.
@@ -156,18 +156,20 @@ fn prepare_with_rules(frame: &Frame<'_>, statement: (u32, usize), types: &[u32])
 
 /// Returns true if an SQL function that returns the type `gives` must combine the `columns` of its last query into one
 /// row value. That is false for a scalar result, and for a single column that already is such a row.
-fn builds_row(columns: &[u32], gives: u32) -> bool {
+fn builds_row(columns: &[u32], result_type: u32) -> bool {
     let is_row = |oid: u32| oid == RECORD || builtin::type_by_oid(oid).is_some_and(|row| row.kind == b'c');
-    is_row(gives) && !matches!(*columns, [one] if one == gives || (gives == RECORD && is_row(one)))
+    is_row(result_type) && !matches!(*columns, [one] if one == result_type || (result_type == RECORD && is_row(one)))
 }
 
 fn cached(frame: &Frame<'_>, oid: u32, types: &[u32]) -> Result<Rc<SqlFunction>> {
     let (view, statement_start) = (frame.view(), rupg_func::Session::statement_start(&*frame.runtime()));
     view.sql_functions
         .borrow_mut()
-        .retain(|known| !known.body.has_time_literal.get() || known.statement_start == statement_start);
-    if let Some(known) = view.sql_functions.borrow().iter().find(|known| known.oid == oid && known.types == types) {
-        return Ok(Rc::clone(known));
+        .retain(|candidate| !candidate.body.has_time_literal.get() || candidate.statement_start == statement_start);
+    if let Some(cached) =
+        view.sql_functions.borrow().iter().find(|candidate| candidate.oid == oid && candidate.types == types)
+    {
+        return Ok(Rc::clone(cached));
     }
     let body = SqlBody::new(oid, &frame.runtime())?;
     let statements = body.script.statements.iter().map(|_| OnceCell::new()).collect();
@@ -178,9 +180,9 @@ fn cached(frame: &Frame<'_>, oid: u32, types: &[u32]) -> Result<Rc<SqlFunction>>
 
 /// Returns statement number `at` of an SQL function's body, analysed against the current catalog.
 fn prepare(frame: &Frame<'_>, function: &Rc<SqlFunction>, at: usize) -> Result<Rc<PreparedStatement>> {
-    let is_current = frame.view().sql_functions.borrow().iter().any(|known| Rc::ptr_eq(known, function));
-    if let Some(known) = function.statements[at].get().filter(|_| is_current) {
-        return Ok(Rc::clone(known));
+    let is_current = frame.view().sql_functions.borrow().iter().any(|candidate| Rc::ptr_eq(candidate, function));
+    if let Some(statement) = function.statements[at].get().filter(|_| is_current) {
+        return Ok(Rc::clone(statement));
     }
     let prepared =
         PreparedStatement::new(function.body.analyse(at, &function.types, &frame.runtime())?, &frame.runtime())?;

@@ -191,7 +191,7 @@ impl AnalyzerCatalog {
         };
         base_type::prepare(&mut test, self.catalog())?;
         crate::functions::overrides::replace_calls(&mut test);
-        let table = self.catalog().trigger(trigger).map_or(0, |own| own.relation);
+        let table = self.catalog().trigger(trigger).map_or(0, |trigger_row| trigger_row.relation);
         crate::functions::collations::put_into_expression(&mut test, table, self)?;
         let mut columns = Vec::new();
         test.each_mut(0, &mut |expr, _| {
@@ -327,9 +327,9 @@ impl Trigger {
             old,
             system_columns,
         };
-        let own = Runtime::new(runtime.session_snapshot, &self.names, runtime.host());
-        let function = catalog.function(self.row.function).filter(|known| known.lang == PLPGSQL);
-        let Some(function) = function else { return trigger_functions::call(&own, call) };
+        let trigger_runtime = Runtime::new(runtime.session_snapshot, &self.names, runtime.host());
+        let function = catalog.function(self.row.function).filter(|candidate| candidate.lang == PLPGSQL);
+        let Some(function) = function else { return trigger_functions::call(&trigger_runtime, call) };
         let mut scope = runtime.call_scope().of_function(function.volatile == b'v', false);
         scope.depth += 1;
         for (name, rows) in [&self.row.old_table, &self.row.new_table].into_iter().zip(transition) {
@@ -339,7 +339,7 @@ impl Trigger {
             }
             scope.tables.push(TransitionTable { name: name.clone(), relation: relation.oid, rows: Arc::clone(rows) });
         }
-        let row = routine::call_trigger(&own, function, &scope, call);
+        let row = routine::call_trigger(&trigger_runtime, function, &scope, call);
         runtime.activate();
         row.map_err(pg15::worded)
     }

@@ -70,8 +70,8 @@ impl Builtin {
     /// none or the choice is ambiguous. `oid::UNKNOWN` represents an untyped literal.
     pub fn operator(name: &'static str, operands: &[u32]) -> Option<Arc<Builtin>> {
         let key = (name, operands.to_vec());
-        if let Some(known) = OPERATORS.read().unwrap_or_else(PoisonError::into_inner).get(&key) {
-            return known.clone();
+        if let Some(cached) = OPERATORS.read().unwrap_or_else(PoisonError::into_inner).get(&key) {
+            return cached.clone();
         }
         let resolved = Builtin::resolved(name, operands).map(Arc::new);
         OPERATORS.write().unwrap_or_else(PoisonError::into_inner).insert(key, resolved.clone());
@@ -106,8 +106,8 @@ impl Builtin {
         Some(Builtin::new("", vec![from], to, steps))
     }
 
-    fn new(name: &'static str, takes: Vec<u32>, gives: u32, steps: Vec<Step>) -> Self {
-        Builtin { name, takes, gives, is_immutable: steps.iter().all(Step::is_immutable), steps }
+    fn new(name: &'static str, takes: Vec<u32>, result_type: u32, steps: Vec<Step>) -> Self {
+        Builtin { name, takes, gives: result_type, is_immutable: steps.iter().all(Step::is_immutable), steps }
     }
 
     /// Computes the result for non-NULL arguments. `session_snapshot` supplies the session's settings, and is called only if the
@@ -174,7 +174,9 @@ mod tests {
 
     #[test]
     fn operators_are_chosen_as_postgresql_chooses_them() {
-        let chosen = |name, operands: &[u32]| Builtin::operator(name, operands).map(|it| (it.takes.clone(), it.gives));
+        let chosen = |name, operands: &[u32]| {
+            Builtin::operator(name, operands).map(|operator| (operator.takes.clone(), operator.gives))
+        };
         assert_eq!(chosen("+", &[oid::INT2, oid::INT8]), Some((vec![oid::INT2, oid::INT8], oid::INT8)));
         assert_eq!(chosen("*", &[oid::FLOAT4, oid::NUMERIC]), Some((vec![oid::FLOAT4, oid::FLOAT8], oid::FLOAT8)));
         assert_eq!(chosen("=", &[oid::VARCHAR, oid::UNKNOWN]), Some((vec![oid::TEXT, oid::TEXT], oid::BOOL)));

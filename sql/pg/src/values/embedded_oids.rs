@@ -11,10 +11,10 @@ const DIMENSION_BYTES: usize = 8;
 /// Replaces each oid embedded in `bytes`, the binary form of a value, with `new_oid(oid)`. Used when a database is
 /// copied. `of` is the value's type in the copy; the original's types need not exist any more. Returns `None` for
 /// malformed bytes. Domain constraints are not checked.
-pub fn renumber(of: u32, mut bytes: &mut [u8], new_oid: &dyn Fn(u32) -> u32) -> Option<()> {
-    let (row, rest) = (types::row(of)?, &mut bytes);
+pub fn renumber(type_oid: u32, mut bytes: &mut [u8], new_oid: &dyn Fn(u32) -> u32) -> Option<()> {
+    let (row, rest) = (types::row(type_oid)?, &mut bytes);
     let element = match row.kind {
-        _ if base_type::exactly(of).is_some() => return Some(()),
+        _ if base_type::exactly(type_oid).is_some() => return Some(()),
         b'd' => return renumber(row.base, rest, new_oid),
         b'c' => {
             for _ in 0..word(rest, &|count| count)? {
@@ -23,8 +23,8 @@ pub fn renumber(of: u32, mut bytes: &mut [u8], new_oid: &dyn Fn(u32) -> u32) -> 
             }
             return Some(());
         }
-        b'r' => rest.split_off_first_mut().and(builtin::range_subtype(of))?,
-        b'm' => word(rest, &|count| count).and(builtin::multirange_range(of))?,
+        b'r' => rest.split_off_first_mut().and(builtin::range_subtype(type_oid))?,
+        b'm' => word(rest, &|count| count).and(builtin::multirange_range(type_oid))?,
         _ if row.category == b'A' => {
             let (dimensions, _flags) = (word(rest, &|count| count)?, word(rest, &|flags| flags)?);
             word(rest, new_oid)?;
@@ -50,9 +50,9 @@ fn word(rest: &mut &mut [u8], new: &dyn Fn(u32) -> u32) -> Option<u32> {
 
 /// Replaces the oids in the array element, row field or range bound at the start of `rest`, and advances past it. The
 /// item is prefixed by its length, which is -1 for NULL.
-fn item(of: u32, rest: &mut &mut [u8], new_oid: &dyn Fn(u32) -> u32) -> Option<()> {
+fn item(type_oid: u32, rest: &mut &mut [u8], new_oid: &dyn Fn(u32) -> u32) -> Option<()> {
     match word(rest, &|length| length)? {
         u32::MAX => Some(()),
-        length => renumber(of, rest.split_off_mut(..length as usize)?, new_oid),
+        length => renumber(type_oid, rest.split_off_mut(..length as usize)?, new_oid),
     }
 }

@@ -37,32 +37,33 @@ fn malformed() -> Error {
     Error::new(SqlState::INVALID_BINARY_REPRESENTATION, "incorrect binary data format")
 }
 
-fn layout(of: u32) -> Result<Layout> {
+fn layout(type_oid: u32) -> Result<Layout> {
     let unsupported =
-        || not_yet(&format!("the binary form of {} in a client encoding other than UTF8", types::shown(of)));
-    let Some(row) = types::row(of) else {
+        || not_yet(&format!("the binary form of {} in a client encoding other than UTF8", types::shown(type_oid)));
+    let Some(row) = types::row(type_oid) else {
         // The row type of a table or a view has the oid after that of its array type.
-        let relation = oids::table_of(of).map(oids::oid_of).or(oids::object_of(of).map(oids::oid_of_relation));
-        let is_array = relation.is_some_and(|relation| of == oids::row_type_array(relation));
+        let relation =
+            oids::table_of(type_oid).map(oids::oid_of).or(oids::object_of(type_oid).map(oids::oid_of_relation));
+        let is_array = relation.is_some_and(|relation| type_oid == oids::row_type_array(relation));
         return Ok(if is_array { Layout::Array(oid::RECORD) } else { Layout::Row });
     };
-    if let Some(own) = base_type::exactly(of) {
-        return match own.name {
-            _ if own.is_text => Ok(Layout::Text(0)),
+    if let Some(base_type) = base_type::exactly(type_oid) {
+        return match base_type.name {
+            _ if base_type.is_text => Ok(Layout::Text(0)),
             "hstore" => Ok(Layout::Items(4, oid::TEXT)),
             "vector" | "halfvec" => Ok(Layout::WithoutText),
             _ => Err(unsupported()),
         };
     }
-    Ok(match (of, row.kind) {
+    Ok(match (type_oid, row.kind) {
         (oid::JSON | oid::UNKNOWN | oid::CSTRING | oid::REFCURSOR, _) | (_, b'e') => Layout::Text(0),
         (oid::JSONB | oid::JSONPATH, _) => Layout::Text(1),
         (oid::XML | oid::TSVECTOR | oid::TSQUERY, _) => return Err(unsupported()),
         (oid::RECORD, _) | (_, b'c') => Layout::Row,
         (_, b'd') => return layout(row.base),
-        (_, b'r') => Layout::Items(1, builtin::range_subtype(of).ok_or_else(malformed)?),
-        (_, b'm') => Layout::Items(4, builtin::multirange_range(of).ok_or_else(malformed)?),
-        _ if row.category == b'A' || of == oid::RECORD_ARRAY => Layout::Array(row.elem),
+        (_, b'r') => Layout::Items(1, builtin::range_subtype(type_oid).ok_or_else(malformed)?),
+        (_, b'm') => Layout::Items(4, builtin::multirange_range(type_oid).ok_or_else(malformed)?),
+        _ if row.category == b'A' || type_oid == oid::RECORD_ARRAY => Layout::Array(row.elem),
         _ if row.category == b'S' => Layout::Text(0),
         _ => Layout::WithoutText,
     })
@@ -84,30 +85,30 @@ impl Conversion {
     ///
     /// Fails as [`Encoding::decode`] and [`Encoding::encode`] do, with 22P03 for malformed bytes, and with 0A000 for
     /// `xml`, `tsvector` and `tsquery`.
-    pub fn value(self, of: u32, bytes: &[u8], out: &mut Vec<u8>) -> Result<()> {
-        self.nested(of, bytes, out, 0)
+    pub fn value(self, type_oid: u32, bytes: &[u8], out: &mut Vec<u8>) -> Result<()> {
+        self.nested(type_oid, bytes, out, 0)
     }
 
     /// Like [`Conversion::value`], for the length-prefixed value at the start of `rest`. The length is -1 for NULL.
-    pub fn field(self, of: u32, rest: &mut &[u8], out: &mut Vec<u8>) -> Result<()> {
-        self.item(of, rest, out, 0)
+    pub fn field(self, type_oid: u32, rest: &mut &[u8], out: &mut Vec<u8>) -> Result<()> {
+        self.item(type_oid, rest, out, 0)
     }
 
-    fn item(self, of: u32, rest: &mut &[u8], out: &mut Vec<u8>, depth: usize) -> Result<()> {
+    fn item(self, type_oid: u32, rest: &mut &[u8], out: &mut Vec<u8>, depth: usize) -> Result<()> {
         let length = copy_word(rest, out)?;
         if length == u32::MAX {
             return Ok(());
         }
         let start = out.len();
-        self.nested(of, rest.split_off(..length as usize).ok_or_else(malformed)?, out, depth)?;
+        self.nested(type_oid, rest.split_off(..length as usize).ok_or_else(malformed)?, out, depth)?;
         let length = u32::try_from(out.len() - start).map_err(|_| malformed())?;
         out[start - 4..start].copy_from_slice(&length.to_be_bytes());
         Ok(())
     }
 
-    fn nested(self, of: u32, mut bytes: &[u8], out: &mut Vec<u8>, depth: usize) -> Result<()> {
+    fn nested(self, type_oid: u32, mut bytes: &[u8], out: &mut Vec<u8>, depth: usize) -> Result<()> {
         let rest = &mut bytes;
-        let element = match layout(of)? {
+        let element = match layout(type_oid)? {
             _ if depth > MAX_DEPTH => return Err(malformed()),
             Layout::WithoutText => return copy(rest.len(), rest, out).map(drop),
             Layout::Text(header) => {

@@ -25,10 +25,10 @@ pub struct Operator {
 
 impl Operator {
     /// Resolves an operator's name for two operands of the type `of`.
-    pub fn find(name: &str, of: u32) -> Option<Self> {
+    pub fn find(name: &str, type_oid: u32) -> Option<Self> {
         let taking = |input: u32| builtin::operators_named(name).find(|row| row.left == input && row.right == input);
-        let row = input_types(of).into_iter().find_map(taking)?;
-        Some(Operator { row, operand: rupg_func::base_type(of) })
+        let row = input_types(type_oid).into_iter().find_map(taking)?;
+        Some(Operator { row, operand: rupg_func::base_type(type_oid) })
     }
 
     /// Returns the operator's oid in `pg_operator`.
@@ -72,15 +72,14 @@ impl Element<'_> {
         let has_trigrams = is_trigram_class(&class.name);
         if has_trigrams || types::is_of_extension(self.of) {
             let is_ordered = matches!(class.method.as_str(), "btree" | "hash") && keys::is_ordered(self.of);
-            let what = format!("operator {name} of type {} in an exclusion constraint", types::shown(self.of));
-            return if (has_trigrams || is_ordered) && name == "=" { Ok(()) } else { Err(not_yet(&what)) };
+            let description = format!("operator {name} of type {} in an exclusion constraint", types::shown(self.of));
+            return if (has_trigrams || is_ordered) && name == "=" { Ok(()) } else { Err(not_yet(&description)) };
         }
         let operator = self.commutative_operator()?;
         let is_member = match class.extension {
             Some(_) => matches!(name.as_str(), "=" | "<>"),
-            None => {
-                builtin::amops_of_operator(operator.oid()).any(|own| own.family == class.family && own.purpose == b's')
-            }
+            None => builtin::amops_of_operator(operator.oid())
+                .any(|amop| amop.family == class.family && amop.purpose == b's'),
         };
         let family = builtin::named_by_oid(Named::Opfamily, class.family).map_or(class.name.as_str(), |row| row.name);
         if is_member { Ok(()) } else { Err(outside_family(operator, family)) }

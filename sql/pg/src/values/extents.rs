@@ -40,9 +40,9 @@ const MAX_EXTENTS: usize = 16;
 const SPACED_LIMIT: i128 = (1 << 62) - 1;
 
 /// Returns whether the type is a range or multirange whose bounds have ordinals: numbers, dates or times.
-pub fn is_range(of: u32) -> bool {
-    use_learned_for(of);
-    let base = base_type(of);
+pub fn is_range(type_oid: u32) -> bool {
+    use_learned_for(type_oid);
+    let base = base_type(type_oid);
     builtin::range_subtype(builtin::multirange_range(base).unwrap_or(base)).is_some_and(|subtype| {
         matches!(base_type(subtype), oid::INT2 | oid::INT4 | oid::INT8 | oid::FLOAT4 | oid::FLOAT8 | oid::NUMERIC)
             || matches!(base_type(subtype), oid::DATE | oid::TIME | oid::TIMESTAMP | oid::TIMESTAMPTZ)
@@ -50,13 +50,14 @@ pub fn is_range(of: u32) -> bool {
 }
 
 /// Returns whether values of the type have extents: those of [`is_range`], network addresses and geometric figures.
-pub fn has(of: u32) -> bool {
-    is_range(of) || matches!(base_type(of), oid::INET | oid::CIDR | oid::POINT | oid::BOX | oid::POLYGON | oid::CIRCLE)
+pub fn has(type_oid: u32) -> bool {
+    is_range(type_oid)
+        || matches!(base_type(type_oid), oid::INET | oid::CIDR | oid::POINT | oid::BOX | oid::POLYGON | oid::CIRCLE)
 }
 
 /// Returns the extents of a value whose type [`has`] them, or of a bound of such a range. NULL and an empty range have
 /// none. The extent of a geometric figure is that of its x coordinates.
-pub fn of(of: u32, value: &Value) -> Vec<Extent> {
+pub fn of(type_oid: u32, value: &Value) -> Vec<Extent> {
     match value {
         Value::Null => Vec::new(),
         Value::Range(range) => Vec::from_iter(of_range(range)),
@@ -68,7 +69,7 @@ pub fn of(of: u32, value: &Value) -> Vec<Extent> {
             }
         }
         Value::Inet(address) => vec![of_network(address)],
-        Value::Bytea(figure) => vec![of_figure(base_type(of) == oid::CIRCLE, figure)],
+        Value::Bytea(figure) => vec![of_figure(base_type(type_oid) == oid::CIRCLE, figure)],
         bound => vec![ordinals(bound).map_or(ALL, |[_, at, _]| [at, at])],
     }
 }
@@ -232,14 +233,14 @@ pub fn serves(operator: &str) -> bool {
 /// multirange or an element. Returns `None` if the index cannot help.
 pub fn search(range: u32, operator: &str, operand: &Value) -> Option<TermQuery> {
     let extents = of(range, operand);
-    let (wanted, takes_empty) = match (operator, extents.first().copied()) {
+    let (searched, takes_empty) = match (operator, extents.first().copied()) {
         ("&&", _) => (extents, false),
         ("-|-", _) => (borders(&extents), false),
         ("@>" | "=", Some([start, _])) => (vec![[start, start]], false),
         ("<@" | "=", _) => (extents, true),
         _ => return None,
     };
-    let runs = wanted.into_iter().flat_map(overlapping).map(|[first, last]| TermQuery::Between(first, last));
+    let runs = searched.into_iter().flat_map(overlapping).map(|[first, last]| TermQuery::Between(first, last));
     Some(TermQuery::Any(runs.chain(takes_empty.then(|| TermQuery::Term(vec![EMPTY]))).collect()))
 }
 
@@ -252,9 +253,9 @@ mod tests {
         io::input(type_oid, -1, text, &SessionSnapshot::default()).unwrap()
     }
 
-    fn is_found(stored: Extent, wanted: Extent) -> bool {
+    fn is_found(stored: Extent, extent: Extent) -> bool {
         let stored = term(stored);
-        overlapping(wanted).any(|[first, last]| first <= stored && stored <= last) && intersects(&stored, wanted)
+        overlapping(extent).any(|[first, last]| first <= stored && stored <= last) && intersects(&stored, extent)
     }
 
     #[test]
@@ -275,8 +276,8 @@ mod tests {
         let points = [0, 1, 15, 16, 17, 255, 256, 1 << 40, u64::MAX - 1, u64::MAX];
         let extents = points.iter().flat_map(|start| points.iter().map(move |end| [*start, *end]));
         let extents = Vec::from_iter(extents.filter(|[start, end]| start <= end));
-        for (stored, wanted) in extents.iter().flat_map(|one| extents.iter().map(move |other| (*one, *other))) {
-            assert_eq!(is_found(stored, wanted), stored[0] <= wanted[1] && wanted[0] <= stored[1]);
+        for (stored, searched) in extents.iter().flat_map(|one| extents.iter().map(move |other| (*one, *other))) {
+            assert_eq!(is_found(stored, searched), stored[0] <= searched[1] && searched[0] <= stored[1]);
         }
     }
 

@@ -72,19 +72,21 @@ pub fn of_method(method: &str) -> impl Iterator<Item = &'static IndexClass> {
 }
 
 /// Returns the class among `classes` that is the default for a key of the type `of`.
-pub fn default_among(classes: &[&'static IndexClass], of: u32) -> Option<&'static IndexClass> {
-    inputs(of).into_iter().find_map(|input| classes.iter().copied().find(|own| own.is_default && own.input == input))
+pub fn default_among(classes: &[&'static IndexClass], type_oid: u32) -> Option<&'static IndexClass> {
+    inputs(type_oid)
+        .into_iter()
+        .find_map(|input| classes.iter().copied().find(|class| class.is_default && class.input == input))
 }
 
 /// Returns whether a built-in btree class is the default for the type `of`.
-pub(crate) fn has_builtin_order(of: u32) -> bool {
-    default_among(&Vec::from_iter(of_method("btree").filter(|class| class.extension.is_none())), of).is_some()
+pub(crate) fn has_builtin_order(type_oid: u32) -> bool {
+    default_among(&Vec::from_iter(of_method("btree").filter(|class| class.extension.is_none())), type_oid).is_some()
 }
 
 /// Returns the error 42704 for a key of the type `of` that names no class, and whose type has no default one.
-pub fn no_default(method: &str, of: u32) -> Error {
+pub fn no_default(method: &str, type_oid: u32) -> Error {
     let message =
-        format!("data type {} has no default operator class for access method \"{method}\"", types::shown(of));
+        format!("data type {} has no default operator class for access method \"{method}\"", types::shown(type_oid));
     Error::new(SqlState::UNDEFINED_OBJECT, message).with_hint(
         "You must specify an operator class for the index or define a default operator class for the data type.",
     )
@@ -117,8 +119,8 @@ impl IndexClass {
     }
 
     fn declared(create: &CreateOpClassStmt, extension: &'static str) -> Option<Self> {
-        let (of, method) = (create.datatype.as_ref()?, create.amname.as_deref()?);
-        let name = name_of(&of.names).1;
+        let (type_name, method) = (create.datatype.as_ref()?, create.amname.as_deref()?);
+        let name = name_of(&type_name.names).1;
         let orders = |item: &Node| matches!(item, Node::CreateOpClassItem(item) if !item.order_family.is_empty());
         Some(IndexClass {
             name: name_of(&create.opclassname).1,
@@ -130,7 +132,7 @@ impl IndexClass {
             input: match builtin::type_by_name(PG_CATALOG, &name).filter(|row| row.oid < rupg_catalog::FIRST_NORMAL_OID)
             {
                 Some(row) => Input::Builtin(row.oid),
-                None if of.arrayBounds.is_empty() => Input::Extension(name),
+                None if type_name.arrayBounds.is_empty() => Input::Extension(name),
                 None => Input::ExtensionArray(name),
             },
             is_default: create.isDefault || is_undeclared_default(&name_of(&create.opclassname).1),
@@ -138,38 +140,39 @@ impl IndexClass {
     }
 
     /// Fails with 42804 unless the class accepts a key of the type `of`.
-    pub fn check_input(&self, of: u32) -> Result<()> {
-        if inputs(of).contains(&self.input) {
+    pub fn check_input(&self, type_oid: u32) -> Result<()> {
+        if inputs(type_oid).contains(&self.input) {
             return Ok(());
         }
-        let message = format!("operator class \"{}\" does not accept data type {}", self.name, types::shown(of));
+        let message = format!("operator class \"{}\" does not accept data type {}", self.name, types::shown(type_oid));
         Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
     }
 
     /// Returns whether the class has another equality than the type `of` itself, as `text_ops` has for `citext`.
-    pub fn changes_equality(&self, of: u32) -> bool {
-        let (own, padded) = (inputs(of).into_iter().next(), Input::Builtin(oid::BPCHAR));
+    pub fn changes_equality(&self, type_oid: u32) -> bool {
+        let (input, padded) = (inputs(type_oid).into_iter().next(), Input::Builtin(oid::BPCHAR));
         self.name == "record_image_ops"
-            || (own.as_ref() != Some(&self.input) && (self.input == padded || matches!(own, Some(Input::Extension(_)))))
+            || (input.as_ref() != Some(&self.input)
+                && (self.input == padded || matches!(input, Some(Input::Extension(_)))))
     }
 }
 
 /// Returns the types whose operator classes accept a key of the type `of`, in the order of preference.
-fn inputs(of: u32) -> Vec<Input> {
-    types::use_learned_for(of);
-    let builtin = input_types(of).into_iter().map(Input::Builtin);
-    if let Some((_, base)) = base_type::below(of) {
+fn inputs(type_oid: u32) -> Vec<Input> {
+    types::use_learned_for(type_oid);
+    let builtin = input_types(type_oid).into_iter().map(Input::Builtin);
+    if let Some((_, base)) = base_type::below(type_oid) {
         return [Input::Extension(base.name.to_owned())].into_iter().chain(builtin.filter(|_| base.is_text)).collect();
     }
-    let array = base_type::within(of).map(|(_, base)| Input::ExtensionArray(base.name.to_owned()));
+    let array = base_type::within(type_oid).map(|(_, base)| Input::ExtensionArray(base.name.to_owned()));
     array.into_iter().chain(builtin).collect()
 }
 
 /// Returns the types whose built-in operator classes and operators accept values of the type `of`, in the order of
 /// preference.
-pub fn input_types(of: u32) -> Vec<u32> {
-    types::use_learned_for(of);
-    let base = rupg_func::base_type(of);
+pub fn input_types(type_oid: u32) -> Vec<u32> {
+    types::use_learned_for(type_oid);
+    let base = rupg_func::base_type(type_oid);
     let polymorphic = builtin::type_by_oid(base).and_then(|row| match (row.kind, row.category) {
         (b'e', _) => Some(oid::ANYENUM),
         (b'r', _) => Some(oid::ANYRANGE),
@@ -190,10 +193,11 @@ mod tests {
 
     #[test]
     fn a_type_has_the_default_class_of_what_it_is_coercible_to() {
-        let default = |method: &str, extension: Option<&str>, of: u32| {
-            let classes =
-                Vec::from_iter(of_method(method).filter(|own| own.extension.is_none() || own.extension == extension));
-            default_among(&classes, of).map(|class| class.name.as_str())
+        let default = |method: &str, extension: Option<&str>, type_oid: u32| {
+            let classes = Vec::from_iter(
+                of_method(method).filter(|class| class.extension.is_none() || class.extension == extension),
+            );
+            default_among(&classes, type_oid).map(|class| class.name.as_str())
         };
         assert_eq!(default("btree", None, oid::VARCHAR), Some("text_ops"));
         assert_eq!(default("gin", None, oid::TEXT_ARRAY), Some("array_ops"));

@@ -40,9 +40,9 @@ pub fn input(oid: u32, type_mod: i32, text: &str, session_snapshot: &SessionSnap
 
 /// Like `input`, with a fast path for types that need no session: booleans, integers, floats, `oid`, `bytea` and
 /// `uuid`.
-pub fn plain_input(of: u32, text: &str) -> Result<Value> {
-    let text = &*pg15::input_text(of, text)?;
-    let value = match of {
+pub fn plain_input(type_oid: u32, text: &str) -> Result<Value> {
+    let text = &*pg15::input_text(type_oid, text)?;
+    let value = match type_oid {
         oid::BOOL => rupg_types::bool_in(text).map(Value::Bool),
         oid::INT2 => rupg_types::int2_in(text).map(Value::Int2),
         oid::INT4 => rupg_types::int4_in(text).map(Value::Int4),
@@ -52,7 +52,7 @@ pub fn plain_input(of: u32, text: &str) -> Result<Value> {
         oid::OID => rupg_types::oid_in(text).map(Value::Oid),
         oid::BYTEA => rupg_types::bytea_in(text).map(Value::Bytea),
         oid::UUID => rupg_types::uuid_in(text).map(Value::Uuid),
-        _ => return input(of, -1, text, &SessionSnapshot::default()),
+        _ => return input(type_oid, -1, text, &SessionSnapshot::default()),
     };
     value.map_err(rupg_func::type_error)
 }

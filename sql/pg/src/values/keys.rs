@@ -75,8 +75,8 @@ pub fn canonical(oid: u32, binary: &[u8]) -> Result<Vec<u8>> {
     io::send(oid, &value)
 }
 
-fn make_canonical(of: u32, value: &mut Value) -> Result<()> {
-    let base = rupg_func::base_type(of);
+fn make_canonical(type_oid: u32, value: &mut Value) -> Result<()> {
+    let base = rupg_func::base_type(type_oid);
     let bounds = |range: &mut Range| {
         let subtype = builtin::range_subtype(builtin::multirange_range(base).unwrap_or(base)).unwrap_or_default();
         [&mut range.lower, &mut range.upper].into_iter().try_for_each(|bound| make_canonical(subtype, bound))
@@ -94,7 +94,7 @@ fn make_canonical(of: u32, value: &mut Value) -> Result<()> {
         Value::Text(text) if base == oid::BPCHAR => text.truncate(text.trim_end_matches(' ').len()),
         Value::Text(text) if base == oid::JSONB => *text = without_zeros(text),
         Value::Text(text) => {
-            if let Some((_, base)) = base_type::below(of) {
+            if let Some((_, base)) = base_type::below(type_oid) {
                 *text = (base.canonical)(text)?;
             }
         }
@@ -209,8 +209,8 @@ mod tests {
         for a in texts {
             for b in texts {
                 let (left, right) = (value(a), value(b));
-                let wanted: Ordering = rupg_func::compare(oid, &left, oid, &right).unwrap();
-                assert_eq!(key(&left).cmp(&key(&right)), wanted, "{a} and {b}");
+                let ordering: Ordering = rupg_func::compare(oid, &left, oid, &right).unwrap();
+                assert_eq!(key(&left).cmp(&key(&right)), ordering, "{a} and {b}");
             }
         }
     }

@@ -25,8 +25,8 @@ const TOLERANCE: f64 = 2e-6;
 const ROUNDING: f64 = 1e-12;
 
 /// Returns whether values of the type can be indexed in a GiST or SP-GiST index: points and network addresses.
-pub fn has(of: u32) -> bool {
-    matches!(base_type(of), oid::POINT | oid::INET | oid::CIDR)
+pub fn has(type_oid: u32) -> bool {
+    matches!(base_type(type_oid), oid::POINT | oid::INET | oid::CIDR)
 }
 
 /// Returns the index terms (search keys) of a point or a network address. NULL has none.

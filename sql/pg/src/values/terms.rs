@@ -42,9 +42,9 @@ pub enum TermQuery {
 }
 
 /// Returns whether an inverted index can extract terms (keys) from values of the type.
-pub fn has(of: u32) -> bool {
-    matches!(of, oid::JSONB | oid::TSVECTOR | oid::TEXT | oid::VARCHAR)
-        || (crate::catalog::types::is_array(of) && keys::is_bytewise(of))
+pub fn has(type_oid: u32) -> bool {
+    matches!(type_oid, oid::JSONB | oid::TSVECTOR | oid::TEXT | oid::VARCHAR)
+        || (crate::catalog::types::is_array(type_oid) && keys::is_bytewise(type_oid))
 }
 
 /// Returns whether an operator class with this name indexes trigrams.
@@ -57,13 +57,13 @@ fn cut(parts: &[&[u8]]) -> Vec<u8> {
 }
 
 /// Returns the terms (keys) under which an inverted index stores a value. NULL has none.
-pub fn of(of: u32, value: &Value) -> Result<BTreeSet<Vec<u8>>> {
+pub fn of(type_oid: u32, value: &Value) -> Result<BTreeSet<Vec<u8>>> {
     Ok(match value {
-        Value::Text(text) if of == oid::JSONB => of_json(&JsonTree::parse(text)?),
+        Value::Text(text) if type_oid == oid::JSONB => of_json(&JsonTree::parse(text)?),
         Value::Text(text) => trigrams(text),
         Value::TsVector(lexemes) => lexemes.iter().map(|lexeme| cut(&[lexeme.word.as_bytes()])).collect(),
         Value::Array(array) => {
-            let element = rupg_analyze::types::element(rupg_func::base_type(of));
+            let element = rupg_analyze::types::element(rupg_func::base_type(type_oid));
             array.values.iter().flatten().map(|value| Ok(cut(&[&io::send(element, value)?]))).collect::<Result<_>>()?
         }
         _ => BTreeSet::new(),

@@ -49,14 +49,14 @@ fn keyset_arms<'a>(expr: &'a Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Option<
     let Test::Compare(Strategy::Less | Strategy::Greater, bound) = first.test else { return None };
     // Match the arms of the form `a = x AND …`. Each arm may spell `x` as a different parameter or subquery. Different
     // constants are rejected, because a separate index range for each arm is then better.
-    let is_tie = |own: &Predicate| {
+    let is_tie = |predicate: &Predicate| {
         // Under a deterministic collation, only the inequality compares sort keys.
         let is_bound = |value: &Expr| match (value.as_const(), Collator::of_key(first.subject)) {
             (Some(Value::Text(text)), Some((_, by))) => bound.as_const() == Some(&Value::Bytea(by.key(text))),
             (value, _) => value == bound.as_const(),
         };
-        is_same(without_key(own.subject), without_key(first.subject))
-            && matches!(own.test, Test::Compare(Strategy::Equal, value) if is_bound(value))
+        is_same(without_key(predicate.subject), without_key(first.subject))
+            && matches!(predicate.test, Test::Compare(Strategy::Equal, value) if is_bound(value))
     };
     let ties =
         ties.into_iter().map(|parts| parts.into_iter().filter_map(|part| Predicate::of(part, reads_row)).find(is_tie));
@@ -161,9 +161,9 @@ impl<'a> IndexMatch<'a> {
 
     fn add_equality(&mut self, key: &IndexKey, clauses: &[IndexClause<'a>]) -> bool {
         let candidates = clauses.iter().filter(|clause| !contains(&self.used, clause.expr)).filter_map(|clause| {
-            let own = clause.predicate.as_ref()?;
-            let is_list = own.is_list() || matches!(own.test, Test::IsNull(true));
-            (is_list && key.is_tested_by(own)).then_some((clause.expr, &own.test))
+            let predicate = clause.predicate.as_ref()?;
+            let is_list = predicate.is_list() || matches!(predicate.test, Test::IsNull(true));
+            (is_list && key.is_tested_by(predicate)).then_some((clause.expr, &predicate.test))
         });
         let Some((condition, test)) = candidates.min_by_key(|(_, test)| list_length(test) as u64) else { return false };
         self.equal.push(match test {
@@ -175,8 +175,8 @@ impl<'a> IndexMatch<'a> {
         self.spans *= list_length(test);
         let is_exact = match (test, key.key_type.kept_characters) {
             (Test::IsNull(_), _) => true,
-            (Test::Compare(_, value), Some(kept)) => {
-                matches!(value.as_const(), Some(Value::Text(text)) if text.len() < kept)
+            (Test::Compare(_, value), Some(characters)) => {
+                matches!(value.as_const(), Some(Value::Text(text)) if text.len() < characters)
             }
             _ => key.key_type.is_exact(),
         };
@@ -194,7 +194,12 @@ impl<'a> IndexMatch<'a> {
     fn add_bound(&mut self, keys: &[IndexKey], clause: &IndexClause<'a>) {
         let (key_type, before) = (keys[0].key_type, self.range.len());
         let mut is_exact = false;
-        match clause.predicate.as_ref().filter(|own| keys[0].is_tested_by(own)).map(|own| &own.test) {
+        match clause
+            .predicate
+            .as_ref()
+            .filter(|predicate| keys[0].is_tested_by(predicate))
+            .map(|predicate| &predicate.test)
+        {
             Some(Test::IsNull(false)) => {
                 is_exact = true;
                 self.range.push(KeyBound::NotNull);
@@ -267,10 +272,10 @@ impl<'a> IndexMatch<'a> {
 fn row_bound(keys: &[IndexKey], clause: &IndexClause) -> Option<KeyBound> {
     let Test::Compare(strategy, _) = clause.fields.first()?.test else { return None };
     let values = Vec::from_iter(clause.fields.iter().zip(keys).enumerate().map_while(|(at, (field, key))| {
-        let Test::Compare(own, value) = field.test else { return None };
+        let Test::Compare(field_strategy, value) = field.test else { return None };
         let has_direction = key.key_type.encoding.descending == keys[0].key_type.encoding.descending;
         let has_order = key.key_type.has_ranges() || (at == 0 && key.key_type.labels.is_some());
-        (own == strategy && has_direction && has_order && key.is_tested_by(field)).then(|| scalar(value))
+        (field_strategy == strategy && has_direction && has_order && key.is_tested_by(field)).then(|| scalar(value))
     }));
     let strategy = match strategy {
         _ if values.len() == row_comparison(clause.expr)?.1.len() => strategy,

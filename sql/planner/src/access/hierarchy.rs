@@ -98,7 +98,9 @@ impl TableAccess {
         let extended = match &root {
             Member::Stored(stored) => stored.estimate.extended.clone(),
             _ if objects_of(catalog.snapshot(), table.id).next().is_none() => None,
-            _ => catalog.statistics(table).and_then(|known| extended_estimate(catalog, table, &known, columns, true)),
+            _ => catalog
+                .statistics(table)
+                .and_then(|statistics| extended_estimate(catalog, table, &statistics, columns, true)),
         };
         if let (Some((first, _)), Some(extended)) = (columns.first(), extended) {
             catalog.estimator().add_extended(*first, extended);
@@ -128,8 +130,8 @@ impl Hierarchy {
             }
         }
         if table.family.partitioned_by.is_none() {
-            let statistics = catalog.statistics(&table).filter(|known| {
-                self.is_beside_large_table || !known.summary.automatic || known.summary.rows >= LEAST_ROWS
+            let statistics = catalog.statistics(&table).filter(|candidate| {
+                self.is_beside_large_table || !candidate.summary.automatic || candidate.summary.rows >= LEAST_ROWS
             });
             return Ok(Member::Stored(StoredTable::new(catalog, table, columns, statistics)));
         }
@@ -168,9 +170,11 @@ impl Hierarchy {
         request: Request,
     ) -> SqlResult<Path> {
         let Partitions { bounds, keys, members } = partitions;
-        let conditions = self.security.iter().flatten().chain(request.conditions).filter(|own| !own.is_volatile);
-        let reads_row =
-            |expr: &Expr| catalog.estimator().reads(expr, |id| self.relation.columns.iter().any(|own| own.0 == id));
+        let conditions =
+            self.security.iter().flatten().chain(request.conditions).filter(|condition| !condition.is_volatile);
+        let reads_row = |expr: &Expr| {
+            catalog.estimator().reads(expr, |id| self.relation.columns.iter().any(|column| column.0 == id))
+        };
         let steps = conditions
             .flat_map(|condition| pruning_steps(condition.expr(), (&keys[..], &bounds.collators[..]), &reads_row))
             .collect();
@@ -189,7 +193,7 @@ impl Hierarchy {
         let mut paths = Vec::new();
         for at in pruning.branches.iter().copied() {
             let member = match members.entry(at) {
-                Entry::Occupied(known) => known.into_mut(),
+                Entry::Occupied(entry) => entry.into_mut(),
                 Entry::Vacant(place) => {
                     let table = catalog.table(bounds.partitions[at])?;
                     place.insert(self.member(catalog, table)?)
@@ -197,7 +201,8 @@ impl Hierarchy {
             };
             paths.push(self.plan(catalog, member, request)?);
         }
-        let pruning = Some(pruning).filter(|own| own.scalars().iter().any(|value| value.expr().as_const().is_none()));
+        let pruning =
+            Some(pruning).filter(|pruning| pruning.scalars().iter().any(|value| value.expr().as_const().is_none()));
         Ok(self.append(paths, pruning, key_order.is_some(), request))
     }
 
@@ -227,10 +232,12 @@ impl Hierarchy {
             merge_keys.clear();
         }
         let share = pruning.as_ref().map_or(1.0, surviving_share);
-        let sum = |part: fn(&Estimate) -> f64| share * branches.iter().map(|own| part(&own.node.estimate)).sum::<f64>();
-        let (first, total) = (branches[0].node.estimate, sum(|own| own.total));
-        let startup = if merge_keys.is_empty() { first.startup.min(total) } else { sum(|own| own.startup) };
-        let estimate = Estimate { rows: cost::clamp_rows(sum(|own| own.rows)), width: first.width, startup, total };
+        let sum =
+            |part: fn(&Estimate) -> f64| share * branches.iter().map(|branch| part(&branch.node.estimate)).sum::<f64>();
+        let (first, total) = (branches[0].node.estimate, sum(|estimate| estimate.total));
+        let startup = if merge_keys.is_empty() { first.startup.min(total) } else { sum(|estimate| estimate.startup) };
+        let estimate =
+            Estimate { rows: cost::clamp_rows(sum(|estimate| estimate.rows)), width: first.width, startup, total };
         Path {
             node: Node::new(NodeKind::Append(Append { branches, columns, merge_keys, pruning }), estimate),
             presorted,
@@ -251,9 +258,9 @@ fn share_distance(paths: &mut [Path]) -> Option<SortKey> {
 
 /// Returns the expected fraction of branches that survive run-time pruning.
 fn surviving_share(pruning: &Pruning) -> f64 {
-    let has = |wanted: fn(Strategy) -> bool| {
+    let has = |is_wanted: fn(Strategy) -> bool| {
         pruning.steps.iter().any(|step| match step {
-            PruningStep::Compare(0, strategy, _) | PruningStep::Datetime(0, strategy, _) => wanted(*strategy),
+            PruningStep::Compare(0, strategy, _) | PruningStep::Datetime(0, strategy, _) => is_wanted(*strategy),
             _ => false,
         })
     };
@@ -271,8 +278,8 @@ type PartitionKeys<'a> = (&'a [Expr], &'a [Option<Collator>]);
 /// `collator`. Texts with equal bytes are equal in any order.
 fn is_about_key(predicate: &Predicate, key: &Expr, collator: Option<Collator>) -> bool {
     match Collator::of_key(predicate.subject) {
-        Some((texts, own)) => {
-            Some(own) == collator && is_same(texts, key) && order_class(texts.ty) == order_class(key.ty)
+        Some((texts, key_collator)) => {
+            Some(key_collator) == collator && is_same(texts, key) && order_class(texts.ty) == order_class(key.ty)
         }
         None => {
             predicate.is_about(key)
@@ -285,7 +292,9 @@ fn is_about_key(predicate: &Predicate, key: &Expr, collator: Option<Collator>) -
 fn pruning_steps(condition: &Expr, keys: PartitionKeys, reads_row: &dyn Fn(&Expr) -> bool) -> Vec<PruningStep> {
     if let ExprKind::Bool(BoolOp::Or, arms) = &condition.kind {
         let steps = |arm| {
-            Vec::from_iter(operands(BoolOp::And, arm).into_iter().flat_map(|own| pruning_steps(own, keys, reads_row)))
+            Vec::from_iter(
+                operands(BoolOp::And, arm).into_iter().flat_map(|operand| pruning_steps(operand, keys, reads_row)),
+            )
         };
         let arms = Vec::from_iter(arms.iter().map(steps));
         return if arms.iter().any(Vec::is_empty) { Vec::new() } else { vec![PruningStep::Or(arms)] };

@@ -86,7 +86,7 @@ impl IndexKey {
         let subject = if ignores_case(self.expr.ty) { case_folded(without_relabeling(subject)) } else { Some(subject) };
         class == self.key_type.class
             && self.key_type.has_equality()
-            && subject.is_some_and(|own| is_same(own, &self.expr))
+            && subject.is_some_and(|subject| is_same(subject, &self.expr))
     }
 
     pub fn is_tested_by(&self, predicate: &Predicate) -> bool {
@@ -120,9 +120,14 @@ pub(super) fn of_table(
 ) -> (Vec<Index>, Vec<InvertedIndex>) {
     let keys_of = |form: &KeyForm| {
         Vec::from_iter(form.columns().iter().map(|&(at, encoding)| {
-            let (of, is_nullable) = (table.columns[at].column_type, table.columns[at].nullable);
-            let expr = eval::column(register(columns, at), of.pg_type.oid(), of.type_mod);
-            IndexKey { expr, key_type: KeyType::new(of, encoding, None, runtime), position: Some(at), is_nullable }
+            let (column_type, is_nullable) = (table.columns[at].column_type, table.columns[at].nullable);
+            let expr = eval::column(register(columns, at), column_type.pg_type.oid(), column_type.type_mod);
+            IndexKey {
+                expr,
+                key_type: KeyType::new(column_type, encoding, None, runtime),
+                position: Some(at),
+                is_nullable,
+            }
         }))
     };
     let form = KeyForm::primary(table);
@@ -215,7 +220,8 @@ impl Index {
 
     /// Returns whether at most one row of the index satisfies `predicates`.
     pub fn is_unique_for(&self, predicates: &[&Predicate]) -> bool {
-        let is_fixed = |key: &IndexKey| predicates.iter().any(|own| own.is_equality() && key.is_tested_by(own));
+        let is_fixed =
+            |key: &IndexKey| predicates.iter().any(|predicate| predicate.is_equality() && key.is_tested_by(predicate));
         self.is_unique && !self.has_dead_rows && self.keys[..self.own_keys].iter().all(is_fixed)
     }
 
@@ -230,42 +236,50 @@ impl Index {
         is_backward: bool,
     ) -> IndexOrder {
         let exactly = |keys| IndexOrder { keys, kept_characters: None };
-        let fixing = || predicates.iter().filter(|own| own.is_equality() || matches!(own.test, Test::IsNull(true)));
+        let fixing = || {
+            predicates
+                .iter()
+                .filter(|predicate| predicate.is_equality() || matches!(predicate.test, Test::IsNull(true)))
+        };
         let has_nulls = |key: &IndexKey| {
             key.is_nullable
-                && !predicates.iter().any(|own| !matches!(own.test, Test::IsNull(true)) && key.is_tested_by(own))
+                && !predicates
+                    .iter()
+                    .any(|predicate| !matches!(predicate.test, Test::IsNull(true)) && key.is_tested_by(predicate))
         };
         let is_decided = |at: usize| {
             let key = &self.keys[at];
             let decides = |earlier: &IndexKey| {
-                let [own, other] = [key, earlier].map(|key| key.key_type.encoding);
-                earlier.position == key.position && (own.collator == other.collator || !other.merges_texts())
+                let [encoding, other] = [key, earlier].map(|key| key.key_type.encoding);
+                earlier.position == key.position && (encoding.collator == other.collator || !other.merges_texts())
             };
-            fixing().any(|own| key.is_tested_by(own)) || (key.position.is_some() && self.keys[..at].iter().any(decides))
+            fixing().any(|predicate| key.is_tested_by(predicate))
+                || (key.position.is_some() && self.keys[..at].iter().any(decides))
         };
         // The first `distinct_keys` index keys identify a row. Rows sorted by them have no ties, so further sort keys
         // do not matter.
         let is_distinct = self.is_unique && (self.has_dead_rows || !self.keys[..self.own_keys].iter().any(has_nulls));
         let (distinct_keys, mut at) = (if is_distinct { self.own_keys } else { self.keys.len() }, 0);
-        for (sorted, (expr, wanted)) in order.iter().enumerate() {
+        for (sorted, (expr, ordering)) in order.iter().enumerate() {
             while at < distinct_keys && is_decided(at) {
                 at += 1;
             }
             let Some(key) = self.keys[..distinct_keys].get(at) else {
                 return exactly(if self.has_dead_rows { sorted } else { order.len() });
             };
-            if !wanted.is_encodable() {
+            if !ordering.is_encodable() {
                 return exactly(sorted);
-            } else if fixing().any(|own| own.is_about(expr)) {
+            } else if fixing().any(|predicate| predicate.is_about(expr)) {
                 continue;
             }
-            let own = key.key_type.encoding;
+            let encoding = key.key_type.encoding;
             let has_order = key.key_type.has_ranges() || (at < listed_keys && key.key_type.labels.is_some());
-            let is_key =
-                wanted.collator.map_or_else(|| key.has(expr, order_class(expr.ty)), |own| key.is_collated(expr, own));
+            let is_key = ordering
+                .collator
+                .map_or_else(|| key.has(expr, order_class(expr.ty)), |collator| key.is_collated(expr, collator));
             if !(is_key && has_order)
-                || (own.descending != wanted.descending) != is_backward
-                || (has_nulls(key) && (own.nulls_first != wanted.nulls_first) != is_backward)
+                || (encoding.descending != ordering.descending) != is_backward
+                || (has_nulls(key) && (encoding.nulls_first != ordering.nulls_first) != is_backward)
             {
                 return exactly(sorted);
             }

@@ -55,19 +55,19 @@ impl<'a> ScanPlanner<'a> {
         }
         let total = |part: &KeySetPath| part.cost + part.rows * self.fetch_cost();
         parts.sort_by(|left, right| total(left).total_cmp(&total(right)));
-        parts.into_iter().reduce(|known, part| {
-            let rows = (known.rows * part.rows / self.table.estimate.rows).max(1.0);
-            let cost = known.cost + part.cost + ROUND_TRIP;
+        parts.into_iter().reduce(|merged, part| {
+            let rows = (merged.rows * part.rows / self.table.estimate.rows).max(1.0);
+            let cost = merged.cost + part.cost + ROUND_TRIP;
             // Always intersect two inverted index searches, whatever the estimated cost. Their selectivities are only
             // guesses, and the executor finds out which one matches fewer rows.
-            let are_searches = matches!((&known.set, &part.set), (KeySet::Terms(_), KeySet::Terms(_)));
-            let pays = are_searches || cost + rows * self.fetch_cost() < total(&known);
-            if !pays || part.used.iter().any(|own| contains(&known.used, own)) {
-                return known;
+            let are_searches = matches!((&merged.set, &part.set), (KeySet::Terms(_), KeySet::Terms(_)));
+            let pays = are_searches || cost + rows * self.fetch_cost() < total(&merged);
+            if !pays || part.used.iter().any(|condition| contains(&merged.used, condition)) {
+                return merged;
             }
-            let mut sets = if let KeySet::And(sets) = known.set { sets } else { vec![known.set] };
+            let mut sets = if let KeySet::And(sets) = merged.set { sets } else { vec![merged.set] };
             sets.push(part.set);
-            KeySetPath { set: KeySet::And(sets), rows, cost, used: [known.used, part.used].concat() }
+            KeySetPath { set: KeySet::And(sets), rows, cost, used: [merged.used, part.used].concat() }
         })
     }
 

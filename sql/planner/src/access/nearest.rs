@@ -37,7 +37,8 @@ impl ScanPlanner<'_> {
         };
         let (metric, columns) = (Metric::of_function(call.oid)?, &self.table.columns);
         let searches = expression_indexes::of(&self.table.table).into_iter().filter_map(|index| {
-            let definition = index.vector().filter(|own| own.metric == metric && own.serves(query.ty))?;
+            let definition =
+                index.vector().filter(|vector_index| vector_index.metric == metric && vector_index.serves(query.ty))?;
             let stored = index.definition().filter(|_| index.descriptor.public)?;
             let predicate = stored.predicate.as_ref().map(|predicate| over_registers(predicate, columns));
             if !is_same(&over_registers(stored.keys.first()?, columns), key)
@@ -45,7 +46,8 @@ impl ScanPlanner<'_> {
             {
                 return None;
             }
-            let entries = self.rows_for(&Vec::from_iter(predicate.iter().flat_map(|own| operands(BoolOp::And, own))));
+            let entries =
+                self.rows_for(&Vec::from_iter(predicate.iter().flat_map(|predicate| operands(BoolOp::And, predicate))));
             let per_entry = f64::from(definition.dimensions) * CANDIDATE_DIMENSION + self.fetch_cost() + test_cost;
             let startup = 2.0 * ROUND_TRIP + entries.log2() * SEARCH_STEP;
             let estimate = Estimate { rows, width: 0.0, startup, total: startup + entries * per_entry };

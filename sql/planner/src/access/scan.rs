@@ -83,7 +83,8 @@ impl StoredTable {
     ) -> Self {
         let (mut indexes, inverted) = index::of_table(&table, &columns, catalog.runtime());
         indexes.iter_mut().for_each(|index| index.has_dead_rows = catalog.has_dead_rows());
-        let extended = statistics.as_ref().and_then(|known| extended_estimate(catalog, &table, known, &columns, false));
+        let extended =
+            statistics.as_ref().and_then(|statistics| extended_estimate(catalog, &table, statistics, &columns, false));
         let mut estimate = TableEstimate::new(&table, statistics, &columns, catalog.estimator());
         estimate.extended = extended;
         StoredTable { table, columns, estimate, indexes, inverted }
@@ -110,8 +111,11 @@ impl StoredTable {
         let mut planner = ScanPlanner::new(self, catalog, security, request);
         let mut indexes = &self.indexes[..];
         if let Some(sample) = &relation.sample {
-            let percentage =
-                if let Some(Value::Float4(known)) = sample.percentage.expr().as_const() { *known } else { 10.0 };
+            let percentage = if let Some(Value::Float4(percentage)) = sample.percentage.expr().as_const() {
+                *percentage
+            } else {
+                10.0
+            };
             planner.rows = cost::clamp_rows(planner.rows * f64::from(percentage) / 100.0);
             planner.clauses.clear();
             indexes = &indexes[..1];
@@ -132,8 +136,8 @@ impl StoredTable {
             sample: relation.sample.clone(),
         };
         let mut node = Node::new(NodeKind::Scan(scan), estimate);
-        if let Some(kept) = order.kept_characters {
-            node = sort_long_texts(catalog, node, &request.goal.order[..order.keys], kept);
+        if let Some(characters) = order.kept_characters {
+            node = sort_long_texts(catalog, node, &request.goal.order[..order.keys], characters);
         }
         Path { node, presorted: order.keys }
     }
@@ -159,9 +163,14 @@ pub(super) fn extended_estimate(
 
 /// Adds an incremental sort above an index scan whose last sort key is a text. It is needed because the index orders
 /// that text only by its first `kept` characters.
-fn sort_long_texts(catalog: &mut dyn AccessCatalog, input: Node, order: &[(Expr, SortOrder)], kept: usize) -> Node {
+fn sort_long_texts(
+    catalog: &mut dyn AccessCatalog,
+    input: Node,
+    order: &[(Expr, SortOrder)],
+    kept_characters: usize,
+) -> Node {
     let Some(((text, text_order), first)) = order.split_last() else { return input };
-    let texts = [first_characters(text.clone(), kept), text.clone()].map(|expr| (expr, text_order.clone()));
+    let texts = [first_characters(text.clone(), kept_characters), text.clone()].map(|expr| (expr, text_order.clone()));
     let computed = first.iter().cloned().chain(texts).map(|(expr, order)| {
         let column = catalog.new_column(expr.ty);
         ((column, Scalar::new(expr)), SortKey { column, order })
@@ -209,17 +218,17 @@ impl<'a> ScanPlanner<'a> {
 
     /// Returns the estimated number of rows that satisfy `conditions`.
     pub fn rows_for(&self, conditions: &[&Expr]) -> f64 {
-        let (known, runtime) = (&self.table.estimate, self.may_sample.then(|| self.catalog.runtime()));
-        cost::clamp_rows(known.rows * known.selectivity(conditions, self.catalog.estimator(), runtime))
+        let (estimate, runtime) = (&self.table.estimate, self.may_sample.then(|| self.catalog.runtime()));
+        cost::clamp_rows(estimate.rows * estimate.selectivity(conditions, self.catalog.estimator(), runtime))
     }
 
     /// Returns whether the partial index `predicate` follows from the scan's conditions and `clauses`, so that the
     /// index contains every wanted row. Always true for an index without a predicate.
     pub fn has_all_rows(&self, predicate: Option<&Expr>, clauses: &[IndexClause]) -> bool {
         predicate.is_none_or(|predicate| {
-            let own =
+            let stable_conditions =
                 self.conditions.iter().filter(|condition| !condition.is_volatile).map(|condition| condition.expr());
-            let premises = Vec::from_iter(own.chain(clauses.iter().map(|clause| clause.expr)));
+            let premises = Vec::from_iter(stable_conditions.chain(clauses.iter().map(|clause| clause.expr)));
             implies(&premises, predicate, &|expr| self.reads_row(expr))
         })
     }
@@ -245,8 +254,9 @@ impl<'a> ScanPlanner<'a> {
 
     /// Returns the columns that a scan with this filter must decode.
     fn columns(&self, filter: &[&Condition]) -> impl Iterator<Item = (ColumnId, ScanColumn)> {
-        let is_read =
-            move |id: &ColumnId| self.request.needed.contains(id) || filter.iter().any(|own| own.columns.contains(id));
+        let is_read = move |id: &ColumnId| {
+            self.request.needed.contains(id) || filter.iter().any(|condition| condition.columns.contains(id))
+        };
         self.table.columns.iter().copied().filter(move |(id, _)| is_read(id))
     }
 
@@ -254,15 +264,18 @@ impl<'a> ScanPlanner<'a> {
     /// might allow one. A generic plan is then risky; see [`Scan::depends_on_values`].
     fn depends_on_values(&self, access: &Access) -> bool {
         let has_index = |clause: &IndexClause| {
-            let Some(own) = clause.predicate.as_ref().filter(|own| own.is_list() && has_parameter(clause.expr)) else {
+            let Some(list_predicate) =
+                clause.predicate.as_ref().filter(|candidate| candidate.is_list() && has_parameter(clause.expr))
+            else {
                 return false;
             };
-            let reads_subject =
-                |predicate: &Expr| self.catalog.estimator().reads(predicate, |id| as_column(own.subject) == Some(id));
+            let reads_subject = |predicate: &Expr| {
+                self.catalog.estimator().reads(predicate, |id| as_column(list_predicate.subject) == Some(id))
+            };
             self.table
                 .indexes
                 .iter()
-                .any(|index| index.keys[0].is_tested_by(own) || index.predicate.iter().any(reads_subject))
+                .any(|index| index.keys[0].is_tested_by(list_predicate) || index.predicate.iter().any(reads_subject))
         };
         self.table.estimate.rows > LEAST_ROWS as f64
             && matches!(access, Access::Index(scan) if scan.bounds.equal.is_empty())
@@ -271,15 +284,16 @@ impl<'a> ScanPlanner<'a> {
 
     /// Returns the cheapest scan over `indexes`, whose first element must be the primary key.
     fn cheapest(&self, indexes: &[Index]) -> Candidate<'a> {
-        let is_single_row = |own: &Candidate| matches!(&own.access, Access::Index(scan) if scan.bounds.is_single_row());
+        let is_single_row =
+            |candidate: &Candidate| matches!(&candidate.access, Access::Index(scan) if scan.bounds.is_single_row());
         let primary = self.index_scan(&indexes[0], IndexMatch::new(&indexes[0], &self.clauses));
         if is_single_row(&primary) {
             return primary;
         }
         // A lookup by a unique key wins, whatever the statistics say about other conditions.
-        let rank = |own: &Candidate| {
-            let cost = self.request.goal.cost(own.estimate, own.order.keys, self.catalog.estimator());
-            (!is_single_row(own), if self.refines(own, &primary) { cost - FULL_SCAN_PENALTY } else { cost })
+        let rank = |candidate: &Candidate| {
+            let cost = self.request.goal.cost(candidate.estimate, candidate.order.keys, self.catalog.estimator());
+            (!is_single_row(candidate), if self.refines(candidate, &primary) { cost - FULL_SCAN_PENALTY } else { cost })
         };
         let others = indexes[1..].iter().filter_map(|index| self.secondary_scan(index)).chain(self.key_set_scan());
         let best = others.reduce(|best, other| if rank(&other) < rank(&best) { other } else { best });
@@ -334,7 +348,7 @@ impl<'a> ScanPlanner<'a> {
         match &other.access {
             Access::Index(scan) => is_narrower(&scan.bounds),
             Access::KeySet(set) => {
-                set.leaves().iter().all(|leaf| matches!(leaf, KeySet::Index(own) if is_narrower(own)))
+                set.leaves().iter().all(|leaf| matches!(leaf, KeySet::Index(index) if is_narrower(index)))
             }
             Access::Nearest(_) => false,
         }

@@ -55,22 +55,23 @@ pub(crate) fn describe(scan: &SystemScan, estimator: &Estimator) {
 
 /// Plans a scan of a system table, using its most selective equality as the lookup key.
 pub(crate) fn plan(scan: &SystemScan, request: Request, estimator: &Estimator) -> Path {
-    let (all, is_own) = (table_rows(&scan.relation), |id: ColumnId| scan.columns.iter().any(|own| own.0 == id));
+    let (all, is_own) = (table_rows(&scan.relation), |id: ColumnId| scan.columns.iter().any(|column| column.0 == id));
     let rows_for = |conditions: &[&Expr]| cost::clamp_rows(all * estimator.selectivity_for(conditions, &is_own));
     let keys = request.conditions.iter().filter(|condition| !condition.is_volatile).filter_map(|condition| {
         let predicate = Predicate::of(condition.expr(), &|expr| estimator.reads(expr, is_own))?;
         Some((key(scan, condition.expr(), &predicate)?, rows_for(&[condition.expr()])))
     });
     let (key, read) = keys.min_by(|left, right| left.1.total_cmp(&right.1)).unzip();
-    let is_read =
-        |id: &ColumnId| request.needed.contains(id) || request.conditions.iter().any(|own| own.columns.contains(id));
+    let is_read = |id: &ColumnId| {
+        request.needed.contains(id) || request.conditions.iter().any(|candidate| candidate.columns.contains(id))
+    };
     let columns = Vec::from_iter(scan.columns.iter().filter(|(id, _)| is_read(id)).cloned());
     let estimate = Estimate {
         rows: rows_for(&Vec::from_iter(request.conditions.iter().map(|condition| condition.expr()))),
         width: estimator.width(columns.iter().map(|(id, _)| *id)),
         startup: cost::HASH_PROBE,
         total: cost::HASH_PROBE
-            + read.unwrap_or(all) * request.conditions.iter().fold(SYSTEM_ROW, |sum, own| sum + own.cost),
+            + read.unwrap_or(all) * request.conditions.iter().fold(SYSTEM_ROW, |sum, condition| sum + condition.cost),
     };
     let (relation, alias, filter) = (scan.relation.clone(), scan.alias.clone(), in_test_order(request.conditions));
     Path {

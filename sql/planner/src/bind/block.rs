@@ -194,7 +194,9 @@ fn key_operand<'e>(target: &'e mut Expr, item: &SortGroup) -> &'e mut Expr {
         expr.ty == type_oid || (operand_type != expr.ty && has_operand(cast_operand(expr), type_oid))
     }
     match tree::first_argument_type(item.equal) {
-        Some(wanted) if target.ty != wanted && has_operand(target, wanted) => key_operand(cast_operand(target), item),
+        Some(operand_type) if target.ty != operand_type && has_operand(target, operand_type) => {
+            key_operand(cast_operand(target), item)
+        }
         _ => target,
     }
 }

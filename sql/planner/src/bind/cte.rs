@@ -148,6 +148,6 @@ fn readers(query: &Query, name: &str) -> usize {
 }
 
 fn readers_in_expr(expr: &Expr, name: &str) -> usize {
-    let own = if let ExprKind::SubLink(link) = &expr.kind { readers(&link.query, name) } else { 0 };
-    own + expr.children().into_iter().map(|operand| readers_in_expr(operand, name)).sum::<usize>()
+    let direct_readers = if let ExprKind::SubLink(link) = &expr.kind { readers(&link.query, name) } else { 0 };
+    direct_readers + expr.children().into_iter().map(|operand| readers_in_expr(operand, name)).sum::<usize>()
 }

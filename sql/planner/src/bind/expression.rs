@@ -113,7 +113,7 @@ impl Binder<'_, '_> {
     /// Returns the register (value slot) for the result of an aggregate or window call. Equal calls share one, unless
     /// they are volatile.
     fn call_register(&mut self, call: Expr, calls: &mut Assignments) -> ColumnId {
-        match calls.iter().find(|(_, known)| *known == call && !self.state.estimator.is_volatile(known)) {
+        match calls.iter().find(|(_, candidate)| *candidate == call && !self.state.estimator.is_volatile(candidate)) {
             Some((column, _)) => *column,
             None => self.assign(call, calls),
         }

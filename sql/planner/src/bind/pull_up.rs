@@ -23,8 +23,9 @@ impl Binder<'_, '_> {
         }
         // On the nullable side of an outer join, a pulled-up expression must still be NULL where the join finds no
         // match.
-        let own = if position.is_nullable { tree_columns(&block.tree) } else { Default::default() };
-        let is_movable = |expr: &Expr| !position.is_nullable || propagates_null(expr, &|column| own.contains(&column));
+        let nullable_columns = if position.is_nullable { tree_columns(&block.tree) } else { Default::default() };
+        let is_movable =
+            |expr: &Expr| !position.is_nullable || propagates_null(expr, &|column| nullable_columns.contains(&column));
         let (movable, placeholders): (Assignments, Assignments) =
             block.projection.into_iter().partition(|(_, expr)| is_movable(expr));
         values.iter_mut().for_each(|value| substitute(value, &movable));

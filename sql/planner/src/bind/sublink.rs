@@ -38,9 +38,9 @@ impl Binder<'_, '_> {
                 if join_type == JoinType::Semi {
                     // Move the conditions that read only the left side out of the join, so that they are tested once
                     // per left row.
-                    let own = tree_columns(&right);
+                    let columns = tree_columns(&right);
                     conditions.extend(on.extract_if(.., |part| {
-                        link.test.is_none() && self.state.estimator.columns(part).is_disjoint(&own)
+                        link.test.is_none() && self.state.estimator.columns(part).is_disjoint(&columns)
                     }));
                 }
                 items = vec![outer_join(join_type, inner_join(items, Vec::new()), right, on)];

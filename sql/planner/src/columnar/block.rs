@@ -95,7 +95,7 @@ fn take_argument(expr: &mut Expr, arguments: &mut Vec<Expr>) -> bool {
     if matches!(expr.kind, ExprKind::Const(_) | ExprKind::NamedArg(_)) || !is_invariant(expr) {
         return false;
     }
-    let at = arguments.iter().position(|known| known.ty == expr.ty && known.same(expr)).unwrap_or_else(|| {
+    let at = arguments.iter().position(|argument| argument.ty == expr.ty && argument.same(expr)).unwrap_or_else(|| {
         arguments.push(expr.clone());
         arguments.len() - 1
     });

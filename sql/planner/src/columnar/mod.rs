@@ -67,7 +67,7 @@ pub(crate) fn choose(
 ) -> Option<Node> {
     let (engine, mode) = state.request.columnar.filter(|(_, mode)| *mode != ColumnarMode::Off)?;
     let rows = row_plan.estimate;
-    let share = offer.wanted_rows.map_or(1.0, |wanted| (wanted / rows.rows).min(1.0));
+    let share = offer.wanted_rows.map_or(1.0, |wanted_rows| (wanted_rows / rows.rows).min(1.0));
     let (row_cost, is_forced) = (rows.startup + share * (rows.total - rows.startup), mode == ColumnarMode::Force);
     if !is_forced && (row_cost < STARTUP + SCAN_STARTUP || offer.only_projects) {
         return None;
@@ -98,7 +98,8 @@ pub(crate) fn choose(
 /// It is 2 if the plan joins a table that has no sampled rows, because the join's row estimates are then guesses.
 fn risk(state: &PlannerState, scans: &[&Scan]) -> f64 {
     let is_guessed = |scan: &&Scan| {
-        (state.request.statistics)(&scan.table).is_some_and(|known| known.drawn == 0 && known.summary.rows > 0)
+        (state.request.statistics)(&scan.table)
+            .is_some_and(|statistics| statistics.drawn == 0 && statistics.summary.rows > 0)
     };
     if scans.len() > 1 && scans.iter().any(is_guessed) { 2.0 } else { 1.0 }
 }
@@ -145,9 +146,9 @@ fn input_rows(state: &PlannerState, scan: &Scan) -> f64 {
     let is_bound = |condition: &&Expr| key.is_some_and(|(key, _)| state.estimator.columns(condition).iter().eq([key]));
     // The engine cannot bound a scan by a comparison of collation keys.
     let compares_keys = |condition: &Expr| condition.find(0, &mut |part, _| Collator::of_key(part).map(drop)).is_some();
-    let bounds = scan.index_conditions().iter().filter(is_bound).filter(|own| !compares_keys(own));
+    let bounds = scan.index_conditions().iter().filter(is_bound).filter(|candidate| !compares_keys(candidate));
     let bounds = Vec::from_iter(bounds.cloned());
-    let rows = (state.request.statistics)(&scan.table).map_or(0, |known| known.summary.rows);
+    let rows = (state.request.statistics)(&scan.table).map_or(0, |statistics| statistics.summary.rows);
     rows as f64 * state.estimator.selectivity(&bounds)
 }
 

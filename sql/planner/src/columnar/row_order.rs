@@ -33,7 +33,7 @@ pub(super) fn is_kept(query: &Query, names: &AnalyzerCatalog) -> bool {
 /// Returns the order of the query's result; `None` if one of its clauses observes an order that the engine loses.
 fn output_order(query: &Query, names: &AnalyzerCatalog) -> Option<RowOrder> {
     let mut order = input_order(query, names)?;
-    let has_key = |keys: &[SortGroup], key: &SortGroup| keys.iter().any(|own| own.target == key.target);
+    let has_key = |keys: &[SortGroup], key: &SortGroup| keys.iter().any(|candidate| candidate.target == key.target);
     // Of the engine's aggregates, only those over floats depend on the order of their input: by rounding, and by -0.
     if query.grouped && order >= RowOrder::Sorted && aggregates_floats(query) {
         return None;

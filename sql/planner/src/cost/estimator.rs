@@ -84,10 +84,11 @@ impl Estimator {
     /// Sets the statistics of a column. All partitions of a table share their column ids, so a repeated call merges the
     /// new statistics into the existing ones.
     pub(crate) fn add_column(&self, column: ColumnId, added: ColumnEstimate) {
-        let merge = |known: &mut ColumnEstimate| {
+        let merge = |estimate: &mut ColumnEstimate| {
             let grows = added.distinct * 10.0 > added.table_rows;
-            known.distinct = if grows { known.distinct + added.distinct } else { known.distinct.max(added.distinct) };
-            known.table_rows += added.table_rows;
+            estimate.distinct =
+                if grows { estimate.distinct + added.distinct } else { estimate.distinct.max(added.distinct) };
+            estimate.table_rows += added.table_rows;
         };
         self.columns.borrow_mut().entry(column).and_modify(merge).or_insert(added);
     }
@@ -108,7 +109,7 @@ impl Estimator {
     }
 
     fn column(&self, column: ColumnId) -> Option<ColumnEstimate> {
-        self.table_column(column).map(|(_, known)| known)
+        self.table_column(column).map(|(_, statistics)| statistics)
     }
 
     /// Returns the table column that `column` is or is computed from, with its statistics.
@@ -149,30 +150,30 @@ impl Estimator {
 
     /// Returns whether two evaluations of `expr` with the same column values may give different results.
     pub fn is_volatile(&self, expr: &Expr) -> bool {
-        let is_volatile = |oid| tree::function(oid).is_none_or(|known| known.volatility == Volatility::Volatile);
-        let own = match &expr.kind {
+        let is_volatile = |oid| tree::function(oid).is_none_or(|function| function.volatility == Volatility::Volatile);
+        let is_direct = match &expr.kind {
             ExprKind::SubColumn(id) => self.subplans.borrow().get(id).is_some_and(|subplan| subplan.is_volatile),
             ExprKind::Func(call) => is_volatile(call.oid),
             ExprKind::ScalarArrayOp { func, .. } => is_volatile(*func),
             _ => false,
         };
-        own || expr.children().into_iter().any(|child| self.is_volatile(child))
+        is_direct || expr.children().into_iter().any(|child| self.is_volatile(child))
     }
 
     /// Returns the cost of one evaluation of `expr`, in microseconds.
     pub fn cost(&self, expr: &Expr) -> f64 {
-        let own = match &expr.kind {
+        let own_cost = match &expr.kind {
             ExprKind::SubColumn(id) => self.subplans.borrow().get(id).map_or(0.0, |subplan| subplan.cost),
             _ => expr.own_cost() * OPERATOR,
         };
-        own + expr.children().into_iter().map(|child| self.cost(child)).sum::<f64>()
+        own_cost + expr.children().into_iter().map(|child| self.cost(child)).sum::<f64>()
     }
 
     /// Returns the estimated width of a row of `columns`, in bytes.
     pub fn width(&self, columns: impl IntoIterator<Item = ColumnId>) -> f64 {
         columns
             .into_iter()
-            .fold(0.0, |sum, column| sum + self.column(column).map_or(UNKNOWN_WIDTH, |known| known.width))
+            .fold(0.0, |sum, column| sum + self.column(column).map_or(UNKNOWN_WIDTH, |estimate| estimate.width))
     }
 
     /// Returns the estimated number of distinct values of `keys` among `rows` rows. Each key is a register, with the
@@ -189,24 +190,27 @@ impl Estimator {
         };
         for (register, expr) in keys {
             let measured = |column| {
-                self.table_column(column).and_then(|(column, known)| Some((known.measured_in?, column, known)))
+                self.table_column(column)
+                    .and_then(|(column, statistics)| Some((statistics.measured_in?, column, statistics)))
             };
             let read = self.columns(expr).into_iter().map(measured).collect::<Option<Vec<_>>>().unwrap_or_default();
             match read.first() {
                 _ if expr.ty == oid::BOOL => count *= 2.0,
                 None => _ = unmeasured.insert(*register),
-                Some((table, _, known))
+                Some((table, _, estimate))
                     if as_column(expr).is_none()
-                        && let Some(key) = extended.get(table).and_then(|own| own.group_key(expr)) =>
+                        && let Some(key) = extended.get(table).and_then(|statistics| statistics.group_key(expr)) =>
                 {
-                    add(*table, known.table_rows, (None, key))
+                    add(*table, estimate.table_rows, (None, key))
                 }
                 Some(_) => {
-                    for (table, column, known) in &read {
-                        let key = extended.get(table).and_then(|own| own.key_of(&eval::column(*column, expr.ty, -1)));
+                    for (table, column, estimate) in &read {
+                        let key = extended
+                            .get(table)
+                            .and_then(|statistics| statistics.key_of(&eval::column(*column, expr.ty, -1)));
                         // A column without any value in the sample may be about to get some.
-                        let distinct = if known.null_share < 1.0 { known.distinct } else { UNKNOWN_DISTINCT };
-                        add(*table, known.table_rows, (Some(*column), GroupKey { key, distinct }));
+                        let distinct = if estimate.null_share < 1.0 { estimate.distinct } else { UNKNOWN_DISTINCT };
+                        add(*table, estimate.table_rows, (Some(*column), GroupKey { key, distinct }));
                     }
                 }
             }
@@ -226,12 +230,12 @@ impl Estimator {
     /// Returns the estimated number of distinct value combinations of `columns`. `unknown` is the number of distinct
     /// values to assume for a column without statistics.
     pub(crate) fn combinations(&self, columns: impl IntoIterator<Item = ColumnId>, unknown: f64) -> f64 {
-        columns.into_iter().map(|column| self.column(column).map_or(unknown, |known| known.distinct)).product()
+        columns.into_iter().map(|column| self.column(column).map_or(unknown, |estimate| estimate.distinct)).product()
     }
 
     /// Returns whether a column's statistics come from ANALYZE rather than from defaults.
     pub(crate) fn is_measured(&self, column: ColumnId) -> bool {
-        self.column(column).is_some_and(|known| known.measured_in.is_some())
+        self.column(column).is_some_and(|estimate| estimate.measured_in.is_some())
     }
 
     /// Returns the fraction of rows that satisfy all conditions, from 0 to 1.

@@ -61,8 +61,8 @@ pub fn blocking(input: Estimate, cost: f64, rows: f64) -> Estimate {
 
 /// Estimates a sort. With `top`, it keeps only that many rows.
 pub fn sort(input: Estimate, top: Option<f64>) -> Estimate {
-    let kept = top.map_or(input.rows, |top| top.min(input.rows));
-    blocking(input, HASH_PROBE + input.width * BYTE + COMPARISON * kept.max(2.0).log2(), input.rows)
+    let kept_rows = top.map_or(input.rows, |top| top.min(input.rows));
+    blocking(input, HASH_PROBE + input.width * BYTE + COMPARISON * kept_rows.max(2.0).log2(), input.rows)
 }
 
 /// Estimates an incremental sort, whose input is already sorted by the first keys.

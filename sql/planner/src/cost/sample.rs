@@ -60,15 +60,15 @@ impl TableEstimate {
         estimator: &Estimator,
     ) -> Self {
         // Ignore statistics that say the table is empty: it is probably about to be filled.
-        let statistics = statistics.filter(|known| known.summary.rows > 0);
-        let rows = statistics.as_ref().map_or(UNKNOWN_ROWS, |known| known.summary.rows as f64);
+        let statistics = statistics.filter(|candidate| candidate.summary.rows > 0);
+        let rows = statistics.as_ref().map_or(UNKNOWN_ROWS, |statistics| statistics.summary.rows as f64);
         let first = columns.first().map(|(id, _)| *id);
         let column = |at: usize| column_estimate(table, at, rows, statistics.as_deref(), first);
-        let row_bytes = match statistics.as_ref().filter(|known| known.summary.bytes > 0) {
-            Some(known) => known.summary.bytes as f64 / rows,
+        let row_bytes = match statistics.as_ref().filter(|candidate| candidate.summary.bytes > 0) {
+            Some(known_statistics) => known_statistics.summary.bytes as f64 / rows,
             None => (0..table.columns.len()).map(|at| column(at).width).sum(),
         };
-        let measured_in = first.filter(|_| statistics.as_ref().is_some_and(|known| known.drawn > 0));
+        let measured_in = first.filter(|_| statistics.as_ref().is_some_and(|statistics| statistics.drawn > 0));
         let system = |distinct, width| {
             (None, ColumnEstimate { distinct, null_share: 0.0, width, table_rows: rows, measured_in })
         };
@@ -78,7 +78,7 @@ impl TableEstimate {
             ScanColumn::RowValue => (*id, system(rows, row_bytes)),
             _ => (*id, system(rows, 6.0)),
         }));
-        columns.iter().for_each(|(id, (_, known))| estimator.add_column(*id, *known));
+        columns.iter().for_each(|(id, (_, estimate))| estimator.add_column(*id, *estimate));
         let (table, matches) = (Arc::clone(table), RefCell::default());
         TableEstimate { rows, row_bytes, extended: None, table, statistics, columns, matches }
     }
@@ -126,19 +126,19 @@ impl TableEstimate {
     }
 
     fn sample_matches(&self, condition: &Expr, estimator: &Estimator, runtime: &Runtime) -> Option<SampleMatches> {
-        let statistics = self.statistics.as_ref().filter(|known| known.drawn > 0)?;
-        let mut known = self.matches.borrow_mut();
-        if let Some((_, found)) = known.iter().find(|(other, _)| other == condition) {
+        let statistics = self.statistics.as_ref().filter(|candidate| candidate.drawn > 0)?;
+        let mut cache = self.matches.borrow_mut();
+        if let Some((_, found)) = cache.iter().find(|(other, _)| other == condition) {
             return found.clone();
         }
-        if known.len() >= MAX_SAMPLED_CONDITIONS || !self.needs_sample(condition, estimator) {
+        if cache.len() >= MAX_SAMPLED_CONDITIONS || !self.needs_sample(condition, estimator) {
             return None;
         }
         let found = self.run(condition, statistics, estimator, runtime);
         // Decoding the sampled rows has switched the thread-local catalog of types, so switch back to this statement's
         // catalog.
         runtime.activate();
-        known.push((condition.clone(), found.clone()));
+        cache.push((condition.clone(), found.clone()));
         found
     }
 
@@ -146,8 +146,10 @@ impl TableEstimate {
     /// cheap and safe to evaluate, and too hard to estimate from distinct counts alone.
     fn needs_sample(&self, condition: &Expr, estimator: &Estimator) -> bool {
         let predicate = Predicate::of(condition, &|expr| self.is_read_by(expr, estimator));
-        let is_range = match predicate.as_ref().map(|own| &own.test) {
-            Some(Test::Compare(own, _) | Test::CompareAcross(own, _)) => own.is_lower_bound() != own.is_upper_bound(),
+        let is_range = match predicate.as_ref().map(|predicate| &predicate.test) {
+            Some(Test::Compare(strategy, _) | Test::CompareAcross(strategy, _)) => {
+                strategy.is_lower_bound() != strategy.is_upper_bound()
+            }
             _ => false,
         };
         let is_unknown = |expr: &Expr| match expr.kind {
@@ -160,9 +162,10 @@ impl TableEstimate {
             _ => as_column(expr).is_some_and(|column| !self.columns.contains_key(&column)),
         };
         let is_counted = |predicate: Predicate| {
-            let known = as_column(predicate.subject).and_then(|column| self.columns.get(&column));
+            let column_estimate = as_column(predicate.subject).and_then(|column| self.columns.get(&column));
             list_length(&predicate.test) > MAX_SAMPLED_CALLS
-                || (predicate.is_list() && known.is_some_and(|(_, known)| known.distinct >= 0.95 * self.rows))
+                || (predicate.is_list()
+                    && column_estimate.is_some_and(|(_, column_estimate)| column_estimate.distinct >= 0.95 * self.rows))
         };
         condition.find(0, &mut |expr, _| is_unknown(expr).then_some(())).is_none()
             && !predicate.is_some_and(is_counted)
@@ -180,9 +183,12 @@ impl TableEstimate {
     ) -> Option<SampleMatches> {
         let (mut columns, mut rows) = (Vec::new(), statistics.drawn);
         for id in estimator.columns(condition) {
-            let (at, known) = *self.columns.get(&id)?;
-            let of = self.table.columns[at?].column_type.pg_type;
-            if known.width > SLOW_WIDTH || of.is_array() || matches!(of, PgType::Json | PgType::Other(pg::oid::JSONB)) {
+            let (at, estimate) = *self.columns.get(&id)?;
+            let pg_type = self.table.columns[at?].column_type.pg_type;
+            if estimate.width > SLOW_WIDTH
+                || pg_type.is_array()
+                || matches!(pg_type, PgType::Json | PgType::Other(pg::oid::JSONB))
+            {
                 rows = rows.min(SLOW_SAMPLE_ROWS);
             }
             columns.push((id.index(), statistics.sample_column(&self.table, at?)?));
@@ -215,14 +221,14 @@ fn column_estimate(
     first: Option<ColumnId>,
 ) -> ColumnEstimate {
     let column = &table.columns[at];
-    let summary = statistics.and_then(|known| known.summary.columns.get(&column.id));
+    let summary = statistics.and_then(|statistics| statistics.summary.columns.get(&column.id));
     let (distinct, null_share, width) = match summary {
-        Some(known) => (known.distinct, known.null_share, f64::from(known.width)),
+        Some(known_summary) => (known_summary.distinct, known_summary.null_share, f64::from(known_summary.width)),
         None => {
             let length = Some(f64::from(column.column_type.pg_type.row().len)).filter(|length| *length > 0.0);
             // An indexed column is assumed to have few rows per value, however large the table is.
-            let is_indexed =
-                table.key.first() == Some(&at) || table.indexes.iter().any(|own| own.positions().next() == Some(at));
+            let is_indexed = table.key.first() == Some(&at)
+                || table.indexes.iter().any(|index| index.positions().next() == Some(at));
             let distinct = if is_indexed { rows * UNKNOWN_DISTINCT / UNKNOWN_ROWS } else { UNKNOWN_DISTINCT };
             (distinct, if column.nullable { NARROW } else { 0.0 }, length.unwrap_or(UNKNOWN_WIDTH))
         }

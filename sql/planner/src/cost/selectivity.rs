@@ -49,7 +49,8 @@ impl Model<'_> {
                     test: Test::Compare(strategy, _) | Test::CompareAcross(strategy, _),
                     ..
                 }) if strategy.is_lower_bound() != strategy.is_upper_bound() => {
-                    let at = ranges.iter().position(|(known, _)| is_same(known, subject)).unwrap_or(ranges.len());
+                    let at =
+                        ranges.iter().position(|(candidate, _)| is_same(candidate, subject)).unwrap_or(ranges.len());
                     ranges.resize(ranges.len().max(at + 1), (subject, [false; 2]));
                     ranges[at].1[usize::from(strategy.is_upper_bound())] = true;
                 }
@@ -63,19 +64,19 @@ impl Model<'_> {
     }
 
     fn narrow(&self, subject: &Expr) -> f64 {
-        (self.origin)(subject).map_or(NARROW, |known| NARROW.min(NARROW_ROWS / known.table_rows))
+        (self.origin)(subject).map_or(NARROW, |estimate| NARROW.min(NARROW_ROWS / estimate.table_rows))
     }
 
     fn equality(&self, subject: &Expr) -> f64 {
         match (self.origin)(subject) {
             _ if subject.ty == oid::BOOL => 0.5,
-            Some(known) => (1.0 - known.null_share) / known.distinct,
+            Some(estimate) => (1.0 - estimate.null_share) / estimate.distinct,
             None => 1.0 / UNKNOWN_DISTINCT,
         }
     }
 
     fn predicate(&self, Predicate { subject, test, .. }: &Predicate) -> f64 {
-        let nulls = || (self.origin)(subject).map_or(NARROW, |known| known.null_share);
+        let nulls = || (self.origin)(subject).map_or(NARROW, |estimate| estimate.null_share);
         match test {
             Test::Compare(Strategy::NotEqual, _) | Test::CompareAcross(Strategy::NotEqual, _) => {
                 1.0 - self.equality(subject) - nulls()

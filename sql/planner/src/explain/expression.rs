@@ -39,19 +39,27 @@ impl<'a> ExprWriter<'a> {
         for node in plan.nodes() {
             leaves += usize::from(node.inputs().is_empty());
             match &*node.kind {
-                NodeKind::Scan(own) if let Access::Nearest(scan) = &own.access => {
+                NodeKind::Scan(scan_node) if let Access::Nearest(scan) = &scan_node.access => {
                     exprs.push((scan.distance.column, &scan.distance.expr));
                 }
-                NodeKind::Project(own) => exprs.extend(own.columns.iter().map(|(id, value)| (*id, value.expr()))),
-                NodeKind::ProjectSet(own) => {
-                    exprs.extend(own.calls.iter().map(|(id, call)| (*id, call.expr())));
-                    exprs.extend(own.columns.iter().map(|(id, value)| (*id, value.expr())));
+                NodeKind::Project(project) => {
+                    exprs.extend(project.columns.iter().map(|(id, value)| (*id, value.expr())))
                 }
-                NodeKind::Aggregate(own) => exprs.extend(own.calls.iter().map(|(id, call)| (*id, call.expr()))),
-                NodeKind::Window(own) => exprs.extend(own.calls.iter().map(|(id, call)| (*id, call.expr()))),
-                NodeKind::ModifyTable(own) => {
+                NodeKind::ProjectSet(project_set) => {
+                    exprs.extend(project_set.calls.iter().map(|(id, call)| (*id, call.expr())));
+                    exprs.extend(project_set.columns.iter().map(|(id, value)| (*id, value.expr())));
+                }
+                NodeKind::Aggregate(aggregate) => {
+                    exprs.extend(aggregate.calls.iter().map(|(id, call)| (*id, call.expr())))
+                }
+                NodeKind::Window(window) => exprs.extend(window.calls.iter().map(|(id, call)| (*id, call.expr()))),
+                NodeKind::ModifyTable(modify_table) => {
                     exprs.extend(
-                        own.returning.iter().flat_map(|own| &own.columns).map(|(id, value)| (*id, value.expr())),
+                        modify_table
+                            .returning
+                            .iter()
+                            .flat_map(|returning| &returning.columns)
+                            .map(|(id, value)| (*id, value.expr())),
                     );
                 }
                 NodeKind::Append(_) | NodeKind::SetOp(_) | NodeKind::RecursiveUnion(_) => {
@@ -74,8 +82,11 @@ impl<'a> ExprWriter<'a> {
 
     /// Returns "InitPlan" for a subplan that gives one value for the whole statement, otherwise "SubPlan".
     pub fn subplan_kind(&self, id: usize) -> &'static str {
-        let is_init =
-            self.plan.subplans.get(id).is_some_and(|own| own.outer_columns.is_empty() && own.kind.scalars().is_empty());
+        let is_init = self
+            .plan
+            .subplans
+            .get(id)
+            .is_some_and(|subplan| subplan.outer_columns.is_empty() && subplan.kind.scalars().is_empty());
         if is_init { "InitPlan" } else { "SubPlan" }
     }
 
@@ -84,7 +95,7 @@ impl<'a> ExprWriter<'a> {
         let reference = |expr: &Expr| match expr.kind {
             ExprKind::SubColumn(id) => {
                 let is_hashed =
-                    self.plan.subplans.get(id).is_some_and(|own| matches!(own.kind, SubplanKind::Hashed(_)));
+                    self.plan.subplans.get(id).is_some_and(|subplan| matches!(subplan.kind, SubplanKind::Hashed(_)));
                 format!("({}{})", if is_hashed { "hashed " } else { "" }, self.subplan_name(id))
             }
             _ => as_column(expr).map(|id| self.column_within(id, scanned, expansions)).unwrap_or_default(),
@@ -102,7 +113,7 @@ impl<'a> ExprWriter<'a> {
             _ => return "?column?".to_owned(),
         };
         let is_qualified = match scanned {
-            Some(own) => self.is_verbose || own != column.relation,
+            Some(scanned_relation) => self.is_verbose || scanned_relation != column.relation,
             None => self.is_qualified,
         };
         match is_qualified && !column.relation.is_empty() {

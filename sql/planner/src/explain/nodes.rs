@@ -45,24 +45,28 @@ impl TreeBuilder<'_> {
             }
             NodeKind::Aggregate(aggregate) => self.aggregate(aggregate),
             NodeKind::Window(_) => new("WindowAgg"),
-            NodeKind::NestedLoop(own) => {
-                let shown =
-                    join("Nested Loop", own.join_type).with("Join Filter", writer.conditions(&own.conditions, None));
-                if own.is_batched { shown.with("Batched Lookups", Property::Bool(true)) } else { shown }
+            NodeKind::NestedLoop(nested_loop) => {
+                let explain_node = join("Nested Loop", nested_loop.join_type)
+                    .with("Join Filter", writer.conditions(&nested_loop.conditions, None));
+                if nested_loop.is_batched {
+                    explain_node.with("Batched Lookups", Property::Bool(true))
+                } else {
+                    explain_node
+                }
             }
-            NodeKind::HashJoin(own) => join("Hash Join", own.join_type)
-                .with("Hash Cond", writer.join_keys(&own.keys))
-                .with("Join Filter", writer.conditions(&own.conditions, None)),
+            NodeKind::HashJoin(hash_join) => join("Hash Join", hash_join.join_type)
+                .with("Hash Cond", writer.join_keys(&hash_join.keys))
+                .with("Join Filter", writer.conditions(&hash_join.conditions, None)),
             NodeKind::Materialize(_) => new("Materialize"),
-            NodeKind::Memoize(own) => new("Memoize")
-                .with("Cache Key", Property::Text(writer.columns(own.input.outer_columns.clone()).join(", "))),
+            NodeKind::Memoize(memoize) => new("Memoize")
+                .with("Cache Key", Property::Text(writer.columns(memoize.input.outer_columns.clone()).join(", "))),
             NodeKind::Append(append) => self.append(append),
             NodeKind::SetOp(set) => {
                 let command =
                     [if set.intersects { "Intersect" } else { "Except" }, if set.all { " All" } else { "" }].concat();
-                let mut shown = new("SetOp").titled(format!("HashSetOp {command}"), "Strategy", "Hashed");
-                shown.identity.push(("Command", Property::Text(command)));
-                shown
+                let mut explain_node = new("SetOp").titled(format!("HashSetOp {command}"), "Strategy", "Hashed");
+                explain_node.identity.push(("Command", Property::Text(command)));
+                explain_node
             }
             NodeKind::RecursiveUnion(_) => new("Recursive Union"),
             NodeKind::LockRows(_) => new("LockRows"),
@@ -82,7 +86,7 @@ impl TreeBuilder<'_> {
     }
 
     fn aggregate(&self, aggregate: &Aggregate) -> ExplainNode {
-        let shown = match aggregate.is_sorted {
+        let explain_node = match aggregate.is_sorted {
             _ if aggregate.keys.is_empty() => grouping("Aggregate", "Plain"),
             true => grouping("GroupAggregate", "Sorted"),
             false => grouping("HashAggregate", "Hashed"),
@@ -91,7 +95,7 @@ impl TreeBuilder<'_> {
         let sets = sets.map(|set| {
             format!("({})", self.writer.columns(set.iter().map(|at| aggregate.keys[*at].column)).join(", "))
         });
-        shown
+        explain_node
             .with("Group Key", self.writer.group_keys(&aggregate.keys))
             .with("Key Sets", Property::List(sets.collect()))
     }
@@ -106,14 +110,14 @@ impl TreeBuilder<'_> {
 
     fn modify_table(&self, modify: &ModifyTable) -> ExplainNode {
         let (operation, relation) = (format!("{:?}", modify.kind), &modify.relation);
-        let shown = ExplainNode::new("ModifyTable").titled(operation.clone(), "Operation", &operation);
-        let shown = self.on_relation(shown, &relation.schema, &relation.name, &relation.alias);
+        let explain_node = ExplainNode::new("ModifyTable").titled(operation.clone(), "Operation", &operation);
+        let explain_node = self.on_relation(explain_node, &relation.schema, &relation.name, &relation.alias);
         let (resolution, condition) = match &modify.on_conflict {
-            None => return shown,
+            None => return explain_node,
             Some(OnConflict::Nothing) => ("NOTHING", &[][..]),
             Some(OnConflict::Update { condition, .. }) => ("UPDATE", condition.as_slice()),
         };
-        shown
+        explain_node
             .with("Conflict Resolution", resolution.into())
             .with("Conflict Arbiter Indexes", Property::List(relation.arbiters.clone().unwrap_or_default()))
             .with("Conflict Filter", self.writer.conditions(condition, Some("")))
@@ -121,9 +125,9 @@ impl TreeBuilder<'_> {
 }
 
 fn grouping(title: &str, strategy: &str) -> ExplainNode {
-    let mut shown = ExplainNode::new("Aggregate").titled(title.to_owned(), "Strategy", strategy);
-    shown.identity.push(("Partial Mode", "Simple".into()));
-    shown
+    let mut explain_node = ExplainNode::new("Aggregate").titled(title.to_owned(), "Strategy", strategy);
+    explain_node.identity.push(("Partial Mode", "Simple".into()));
+    explain_node
 }
 
 fn join(node_type: &str, join_type: JoinType) -> ExplainNode {

@@ -36,10 +36,10 @@ fn index_name<'a>(scan: &'a Scan, bounds: &'a IndexBounds) -> &'a str {
 /// Returns the node of a scan of this kind that reads the index `name`.
 fn using_index(kind: &str, name: &str, is_backward: bool) -> ExplainNode {
     let title = format!("{kind}{} using {}", if is_backward { " Backward" } else { "" }, quoted(name));
-    let mut shown =
+    let mut explain_node =
         ExplainNode::new(kind).titled(title, "Scan Direction", if is_backward { "Backward" } else { "Forward" });
-    shown.identity.push(("Index Name", name.into()));
-    shown
+    explain_node.identity.push(("Index Name", name.into()));
+    explain_node
 }
 
 impl TreeBuilder<'_> {
@@ -48,7 +48,7 @@ impl TreeBuilder<'_> {
     }
 
     pub(super) fn scan(&self, scan: &Scan) -> ExplainNode {
-        let (shown, regions) = match &scan.access {
+        let (explain_node, regions) = match &scan.access {
             Access::Index(index) => (self.index_scan(scan, index), self.regions(&index.bounds)),
             Access::Nearest(search) => {
                 let order = self.writer.conjunction([&search.distance.expr], Some(&scan.alias));
@@ -59,7 +59,7 @@ impl TreeBuilder<'_> {
                 (ExplainNode { children, ..ExplainNode::new("Bitmap Heap Scan") }, Vec::new())
             }
         };
-        self.on_relation(shown, &scan.table.schema, &scan.table.name, &scan.alias)
+        self.on_relation(explain_node, &scan.table.schema, &scan.table.name, &scan.alias)
             .with("Filter", self.writer.conditions(&scan.filter, Some(&scan.alias)))
             .with("Placement", Property::Lines(regions))
     }
@@ -75,9 +75,9 @@ impl TreeBuilder<'_> {
             return ExplainNode::new("Seq Scan");
         }
         let kind = if *is_index_only { "Index Only Scan" } else { "Index Scan" };
-        let shown = using_index(kind, index_name(scan, bounds), *is_backward);
+        let explain_node = using_index(kind, index_name(scan, bounds), *is_backward);
         let conditions = index.all_bounds().flat_map(|bounds| &bounds.conditions);
-        shown.with("Index Cond", self.writer.conjunction(conditions, Some(&scan.alias)))
+        explain_node.with("Index Cond", self.writer.conjunction(conditions, Some(&scan.alias)))
     }
 
     /// Describes the regions that a scan will read, if its bounds are known without running anything.
@@ -130,32 +130,34 @@ impl TreeBuilder<'_> {
     /// Explains a columnar node. Its fallback row plan is shown too if it ran, or if the engine has no operators to
     /// show.
     pub(super) fn columnar(&mut self, node: &Node, scan: &ColumnarScan) -> ExplainNode {
-        let (mut shown, measured) = (self.describe(node), self.input.instrumentation);
-        let operators = measured.get(node.id).and_then(|own| own.columnar.as_ref());
-        shown.children.extend(operators.map(|top| ("Outer", self.columnar_operator(top))));
-        if operators.is_none() || measured.get(scan.row_plan.id).is_some_and(|own| own.loops > 0) {
+        let (mut explain_node, measured) = (self.describe(node), self.input.instrumentation);
+        let operators = measured.get(node.id).and_then(|instrumentation| instrumentation.columnar.as_ref());
+        explain_node.children.extend(operators.map(|top| ("Outer", self.columnar_operator(top))));
+        if operators.is_none()
+            || measured.get(scan.row_plan.id).is_some_and(|instrumentation| instrumentation.loops > 0)
+        {
             let subplan_name = Some("Row Plan".to_owned());
-            shown
+            explain_node
                 .children
                 .push(("SubPlan", ExplainNode { subplan_name, ..self.node(&scan.row_plan, &scan.row_plan.output) }));
         }
-        shown
+        explain_node
     }
 
     fn columnar_operator(&self, operator: &ColumnarOperator) -> ExplainNode {
         let ColumnarOperator { name, detail, .. } = operator;
-        let mut shown = ExplainNode::new(name);
+        let mut explain_node = ExplainNode::new(name);
         if !detail.is_empty() {
-            shown = shown.titled(format!("{name}: {detail}"), "Detail", detail);
+            explain_node = explain_node.titled(format!("{name}: {detail}"), "Detail", detail);
         }
         let total = operator.time.unwrap_or_default();
-        shown.actual =
+        explain_node.actual =
             operator.rows.map(|rows| Instrumentation { loops: 1, rows: rows as u64, total, ..Default::default() });
         let estimated_rows = operator.estimated_rows.filter(|_| self.input.options.costs);
-        shown.properties.extend(estimated_rows.map(|rows| ("Plan Rows", Property::Number(rows as f64, 0))));
-        shown.properties.extend(operator.bytes.map(|bytes| ("Actual Bytes", bytes.into())));
-        operator.trips.iter().for_each(|trips| shown.add_round_trips(trips));
-        shown.children.extend(operator.inputs.iter().map(|input| ("Outer", self.columnar_operator(input))));
-        shown
+        explain_node.properties.extend(estimated_rows.map(|rows| ("Plan Rows", Property::Number(rows as f64, 0))));
+        explain_node.properties.extend(operator.bytes.map(|bytes| ("Actual Bytes", bytes.into())));
+        operator.trips.iter().for_each(|trips| explain_node.add_round_trips(trips));
+        explain_node.children.extend(operator.inputs.iter().map(|input| ("Outer", self.columnar_operator(input))));
+        explain_node
     }
 }

@@ -34,14 +34,23 @@ fn leaves(properties: Properties) -> impl Iterator<Item = (&'static str, Element
     })
 }
 
-fn node(own: &ExplainNode, relationship: Option<&str>, options: Options) -> Element {
-    let mut properties = Properties::from_iter(own.identity.first().cloned());
+fn node(explain_node: &ExplainNode, relationship: Option<&str>, options: Options) -> Element {
+    let mut properties = Properties::from_iter(explain_node.identity.first().cloned());
     properties.extend(relationship.map(|name| ("Parent Relationship", name.into())));
-    properties.extend(own.subplan_name.as_deref().map(|name| ("Subplan Name", name.into())));
+    properties.extend(explain_node.subplan_name.as_deref().map(|name| ("Subplan Name", name.into())));
     properties.extend([("Parallel Aware", Property::Bool(false)), ("Async Capable", Property::Bool(false))]);
-    properties.extend(own.identity.iter().skip(1).cloned().chain(own.figures(options)).chain(own.properties.clone()));
-    let children =
-        Vec::from_iter(own.children.iter().map(|(relationship, child)| node(child, Some(relationship), options)));
+    properties.extend(
+        explain_node
+            .identity
+            .iter()
+            .skip(1)
+            .cloned()
+            .chain(explain_node.figures(options))
+            .chain(explain_node.properties.clone()),
+    );
+    let children = Vec::from_iter(
+        explain_node.children.iter().map(|(relationship, child)| node(child, Some(relationship), options)),
+    );
     let plans = (!children.is_empty()).then_some(("Plans", Element::Array("Plan", children)));
     Element::Object(leaves(properties).chain(plans).collect())
 }

@@ -43,7 +43,9 @@ fn figures(node: &ExplainNode, options: Options) -> String {
 fn add_properties(properties: &Properties, indent: usize, lines: &mut Vec<String>) {
     for (key, value) in properties {
         match value {
-            Property::Lines(own) => lines.extend(own.iter().map(|line| format!("{:indent$}{line}", ""))),
+            Property::Lines(property_lines) => {
+                lines.extend(property_lines.iter().map(|line| format!("{:indent$}{line}", "")))
+            }
             Property::Pairs(pairs) if pairs.is_empty() => {}
             Property::Time(_) => lines.push(format!("{:indent$}{key}: {} ms", "", value.plain())),
             _ => lines.push(format!("{:indent$}{key}: {}", "", value.plain())),

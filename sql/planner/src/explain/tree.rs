@@ -53,35 +53,36 @@ impl PlanExplainer<'_> {
 
 impl TreeBuilder<'_> {
     pub fn node(&mut self, node: &Node, output: &[ColumnId]) -> ExplainNode {
-        let mut shown = self.without_output(node);
+        let mut explain_node = self.without_output(node);
         if self.input.options.verbose && !output.is_empty() {
-            shown.properties.insert(0, ("Output", Property::List(self.writer.columns(output.iter().copied()))));
+            explain_node.properties.insert(0, ("Output", Property::List(self.writer.columns(output.iter().copied()))));
         }
-        shown
+        explain_node
     }
 
     fn without_output(&mut self, node: &Node) -> ExplainNode {
-        let mut shown = match &*node.kind {
+        let mut explain_node = match &*node.kind {
             NodeKind::Project(project) => self.without_output(&project.input),
-            NodeKind::Filter(filter) if let Some(shown) = self.with_filter(filter) => shown,
+            NodeKind::Filter(filter) if let Some(explain_node) = self.with_filter(filter) => explain_node,
             NodeKind::Columnar(scan) => self.columnar(node, scan),
             _ => {
-                let mut shown = self.describe(node);
-                shown.children.extend(self.inputs(node));
-                shown
+                let mut explain_node = self.describe(node);
+                explain_node.children.extend(self.inputs(node));
+                explain_node
             }
         };
-        (shown.estimate, shown.actual) = (Some(node.estimate), self.input.instrumentation.get(node.id).cloned());
+        (explain_node.estimate, explain_node.actual) =
+            (Some(node.estimate), self.input.instrumentation.get(node.id).cloned());
         if let Some(actual) = self.input.instrumentation.get(node.id) {
             let is_join = matches!(*node.kind, NodeKind::NestedLoop(_) | NodeKind::HashJoin(_));
             let key = if is_join { "Rows Removed by Join Filter" } else { "Rows Removed by Filter" };
             let removed = Property::Number(actual.removed_rows as f64 / actual.loops.max(1) as f64, 0);
-            shown.properties.extend((actual.removed_rows > 0).then_some((key, removed)));
-            shown.properties.extend(actual.has_spilled.then_some(("Spilled to Disk", Property::Bool(true))));
-            shown.add_round_trips(&actual.round_trips);
+            explain_node.properties.extend((actual.removed_rows > 0).then_some((key, removed)));
+            explain_node.properties.extend(actual.has_spilled.then_some(("Spilled to Disk", Property::Bool(true))));
+            explain_node.add_round_trips(&actual.round_trips);
         }
-        node.exprs().into_iter().for_each(|expr| self.add_subplans(expr, &mut shown));
-        shown
+        node.exprs().into_iter().for_each(|expr| self.add_subplans(expr, &mut explain_node));
+        explain_node
     }
 
     /// Shows a Filter node as a `Filter:` line of its input node, if PostgreSQL does so for that kind of input. Returns
@@ -106,12 +107,12 @@ impl TreeBuilder<'_> {
     fn inputs(&mut self, node: &Node) -> Vec<(&'static str, ExplainNode)> {
         let mut all = Vec::new();
         for (at, input) in node.inputs().into_iter().enumerate() {
-            let shown = self.node(input, &input.output);
+            let explain_node = self.node(input, &input.output);
             all.push(match &*node.kind {
-                NodeKind::Append(_) => ("Member", shown),
-                _ if at == 0 => ("Outer", shown),
-                NodeKind::HashJoin(_) => ("Inner", hash(shown)),
-                _ => ("Inner", shown),
+                NodeKind::Append(_) => ("Member", explain_node),
+                _ if at == 0 => ("Outer", explain_node),
+                NodeKind::HashJoin(_) => ("Inner", hash(explain_node)),
+                _ => ("Inner", explain_node),
             });
         }
         all
@@ -123,7 +124,7 @@ impl TreeBuilder<'_> {
         let ExprKind::SubColumn(id) = expr.kind else { return };
         let Some(subplan) = self.input.plan.subplans.get(id).filter(|_| self.shown.insert(id)) else { return };
         let (kind, subplan_name) = (self.writer.subplan_kind(id), Some(self.writer.subplan_name(id)));
-        let at = parent.children.iter().take_while(|(known, _)| kind == "SubPlan" || *known == kind).count();
+        let at = parent.children.iter().take_while(|(child_kind, _)| kind == "SubPlan" || *child_kind == kind).count();
         parent.children.insert(at, (kind, ExplainNode { subplan_name, ..self.node(&subplan.root, &subplan.output) }));
         subplan.kind.scalars().into_iter().for_each(|test| self.add_subplans(test.expr(), parent));
     }
@@ -136,8 +137,8 @@ pub(super) fn filter_key(filter: &Filter) -> &'static str {
 /// Wraps a hash join's inner input in a Hash node, as PostgreSQL shows it.
 fn hash(input: ExplainNode) -> ExplainNode {
     ExplainNode {
-        estimate: input.estimate.map(|own| crate::plan::Estimate { startup: own.total, ..own }),
-        actual: input.actual.clone().map(|own| Instrumentation { startup: own.total, ..own }),
+        estimate: input.estimate.map(|estimate| crate::plan::Estimate { startup: estimate.total, ..estimate }),
+        actual: input.actual.clone().map(|actual| Instrumentation { startup: actual.total, ..actual }),
         properties: input.properties.iter().filter(|(key, _)| *key == "Output").cloned().collect(),
         children: vec![("Outer", input)],
         ..ExplainNode::new("Hash")

@@ -79,7 +79,9 @@ impl Search<'_> {
         }
         let (mut keys, mut columns, mut read) = (Vec::new(), Vec::new(), BTreeSet::new());
         let clauses = clauses.iter().map(|at| &self.graph.clauses[*at]);
-        for JoinKey { inner, order, .. } in clauses.filter_map(|own| join_key(&own.condition, own.side_of(item)?)) {
+        for JoinKey { inner, order, .. } in
+            clauses.filter_map(|clause| join_key(&clause.condition, clause.side_of(item)?))
+        {
             read.extend(self.host.estimator().columns(inner.expr()));
             let column = as_column(inner.expr()).unwrap_or_else(|| {
                 let column = self.host.new_column(inner.expr().ty);

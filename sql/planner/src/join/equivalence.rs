@@ -61,10 +61,12 @@ impl Equivalence {
                 continue;
             }
             let mut class = Equivalence { members: Vec::new(), constant: None, operator, links: Vec::new() };
-            for known in classes.extract_if(.., |known| members.iter().any(|member| known.contains(member))) {
-                class.members.extend(known.members);
-                class.links.extend(known.links);
-                class.constant = class.constant.or(known.constant);
+            for overlapping in
+                classes.extract_if(.., |overlapping| members.iter().any(|member| overlapping.contains(member)))
+            {
+                class.members.extend(overlapping.members);
+                class.links.extend(overlapping.links);
+                class.constant = class.constant.or(overlapping.constant);
             }
             for member in members {
                 class.members.extend((!class.contains(member)).then(|| member.clone()));
@@ -89,14 +91,16 @@ impl Equivalence {
             })
         };
         let equal = |(left, right): (&Expr, &Expr)| {
-            let known = self.links.iter().find(|link| says(link, left, right)).cloned();
-            known.or_else(|| Some(Condition::new(self.operator.equality(left, right)?, estimator)))
+            let known_link = self.links.iter().find(|link| says(link, left, right)).cloned();
+            known_link.or_else(|| Some(Condition::new(self.operator.equality(left, right)?, estimator)))
         };
         let all: Option<Vec<_>> = match &self.constant {
             _ if self.links.is_empty() => None,
             Some(constant) => {
-                let missing =
-                    self.members.iter().filter(|member| !conditions.iter().any(|own| says(own, member, constant)));
+                let missing = self
+                    .members
+                    .iter()
+                    .filter(|member| !conditions.iter().any(|candidate| says(candidate, member, constant)));
                 missing.map(|member| equal((member, constant))).collect()
             }
             None if self.members.len() > MAX_MEMBERS => None,

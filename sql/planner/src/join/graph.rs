@@ -124,7 +124,7 @@ impl JoinGraph {
             None => read,
         };
         let restricts = |item: &usize| {
-            on_of.map_or(self.vertices[*item].join_type == JoinType::Inner, |own| own == *item && !stays)
+            on_of.map_or(self.vertices[*item].join_type == JoinType::Inner, |on_item| on_item == *item && !stays)
         };
         if let Some(item) = items.only().filter(restricts) {
             return self.vertices[item].restrictions.push(condition);
@@ -161,13 +161,13 @@ impl JoinGraph {
     /// keys of `goal`.
     pub fn goal_for(&self, item: usize, goal: &PathGoal, estimator: &Estimator) -> (PathGoal, Vec<usize>) {
         let (mut order, mut reach, mut end) = (Vec::new(), Vec::new(), 0);
-        for (expr, wanted) in goal.order.iter().take_while(|(expr, _)| !estimator.is_volatile(expr)) {
-            let class = self.equivalences.iter().find(|class| class.contains(expr) && wanted.is_encodable());
+        for (expr, ordering) in goal.order.iter().take_while(|(expr, _)| !estimator.is_volatile(expr)) {
+            let class = self.equivalences.iter().find(|class| class.contains(expr) && ordering.is_encodable());
             let items = |expr: &Expr| self.items_of(&estimator.columns(expr));
             if !items(expr).is_empty() && class.is_none_or(|class| class.constant.is_none()) {
                 let mut equal = [expr].into_iter().chain(class.into_iter().flat_map(|class| &class.members));
-                let Some(own) = equal.find(|other| items(other).only() == Some(item)) else { break };
-                order.push((own.clone(), wanted.clone()));
+                let Some(equal_expr) = equal.find(|other| items(other).only() == Some(item)) else { break };
+                order.push((equal_expr.clone(), ordering.clone()));
                 reach.push(end);
             }
             end += 1;

@@ -25,7 +25,7 @@ impl ItemSet {
     }
 
     pub fn is_subset(&self, other: &ItemSet) -> bool {
-        self.0.len() <= other.0.len() && self.0.iter().zip(&other.0).all(|(own, other)| own & !other == 0)
+        self.0.len() <= other.0.len() && self.0.iter().zip(&other.0).all(|(bits, other)| bits & !other == 0)
     }
 
     pub fn iter(&self) -> impl Iterator<Item = usize> {

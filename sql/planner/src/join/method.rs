@@ -99,14 +99,21 @@ impl Search<'_> {
                 let join = Some((Rc::clone(left), Rc::clone(&step), method));
                 candidates.push(Rc::new(Candidate { join, inner: Rc::clone(inner), estimate, presorted }));
             };
-            let (known, cheapest) = (left.estimate, &base.plans[0].0);
+            let (known_estimate, cheapest) = (left.estimate, &base.plans[0].0);
             if let Some(inner) = &lookup.plan {
                 let (method, run) = self.lookup_join(outer, &step, &lookup, inner);
-                add(method, inner, known.startup + inner.estimate.startup, known.total + run, left.presorted);
+                add(
+                    method,
+                    inner,
+                    known_estimate.startup + inner.estimate.startup,
+                    known_estimate.total + run,
+                    left.presorted,
+                );
             }
             if let Some(SortedLookup { plan, pushed, presorted }) = &sorted {
                 let method = Method::Loop { pushed: Rc::clone(pushed), is_batched: false, is_memoized: false };
-                let (startup, total) = (known.total + plan.estimate.startup, known.total + plan.estimate.total);
+                let (startup, total) =
+                    (known_estimate.total + plan.estimate.startup, known_estimate.total + plan.estimate.total);
                 add(method, plan, startup, total, left.presorted.max(*presorted));
             }
             if outer.is_single {
@@ -115,22 +122,28 @@ impl Search<'_> {
                     let run = inner.estimate.total + inner.estimate.rows * test_cost;
                     let presorted = left.presorted.max(if step.join_type == JoinType::Inner { *presorted } else { 0 });
                     let first = cost::for_rows(inner.estimate, Some(inner.estimate.rows / rows));
-                    add(method, inner, known.total + first, known.total + run, presorted);
+                    add(method, inner, known_estimate.total + first, known_estimate.total + run, presorted);
                 }
             } else if !is_lateral {
                 let inner = cheapest.estimate;
                 if has_keys {
-                    let hashed = hash_join(known, inner);
+                    let hashed = hash_join(known_estimate, inner);
                     add(Method::HashInner, cheapest, hashed.startup, hashed.total, 0);
                 }
                 if has_keys && step.wanted_rows().is_none() {
-                    let hashed = hash_join(inner, known);
+                    let hashed = hash_join(inner, known_estimate);
                     add(Method::HashOuter, cheapest, hashed.startup, hashed.total, 0);
                 }
                 if !has_keys || (left.presorted > 0 && self.goal.rows.is_some()) {
                     let first = if step.on.is_empty() { inner.startup } else { inner.total };
                     let run = inner.total + stored_pairs(outer.rows, cheapest, &step) * test_cost;
-                    add(Method::Materialize, cheapest, known.startup + first, known.total + run, left.presorted);
+                    add(
+                        Method::Materialize,
+                        cheapest,
+                        known_estimate.startup + first,
+                        known_estimate.total + run,
+                        left.presorted,
+                    );
                 }
             }
         }
@@ -145,8 +158,8 @@ impl Search<'_> {
         let is_repeated = !outer.is_single && !self.bases[step.item].is_volatile;
         let shared = if is_repeated && !outer.is_volatile { cost::shared_round_trips(inner) } else { 0.0 };
         let each = (cost::for_rows(inner.estimate, step.wanted_rows()) - shared).max(shared.min(cost::GET));
-        let wanted = self.goal.rows.map_or(outer.rows, |rows| rows.min(outer.rows));
-        let is_memoized = is_repeated && each >= cost::GET && wanted >= MEMOIZE_FROM_REPEATS * lookup.outer_values;
+        let wanted_rows = self.goal.rows.map_or(outer.rows, |rows| rows.min(outer.rows));
+        let is_memoized = is_repeated && each >= cost::GET && wanted_rows >= MEMOIZE_FROM_REPEATS * lookup.outer_values;
         let (runs, cache) =
             if is_memoized { (lookup.outer_values, outer.rows * HASH_BUILD) } else { (outer.rows, 0.0) };
         let method = Method::Loop { pushed: Rc::clone(&lookup.pushed), is_batched: shared > 0.0, is_memoized };
@@ -176,8 +189,8 @@ impl Search<'_> {
 
     fn lookup(&mut self, step: &Step) -> SqlResult<Rc<Lookup>> {
         let (item, key) = (step.item, (step.item, step.on.clone()));
-        if let Some(known) = self.lookups.get(&key) {
-            return Ok(Rc::clone(known));
+        if let Some(cached) = self.lookups.get(&key) {
+            return Ok(Rc::clone(cached));
         }
         let (relation, whole) = (&self.list.items[item].relation, Rc::clone(&self.bases[item].plans[0].0));
         let mut pushed = step.on.clone();

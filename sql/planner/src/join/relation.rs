@@ -63,7 +63,7 @@ pub(super) fn of_tree(host: &mut dyn JoinHost, tree: JoinTree) -> SqlResult<Rela
 fn has_large_table(host: &mut dyn JoinHost, tree: &JoinTree) -> bool {
     match tree {
         JoinTree::Table(relation) => {
-            host.statistics(&relation.table).is_some_and(|known| known.summary.rows >= LEAST_ROWS)
+            host.statistics(&relation.table).is_some_and(|statistics| statistics.summary.rows >= LEAST_ROWS)
         }
         JoinTree::System(_) | JoinTree::Derived(_) => false,
         JoinTree::Inner { items, .. } => items.iter().any(|item| has_large_table(host, item)),
@@ -108,7 +108,8 @@ impl Flattener<'_> {
                 footprint.relation(Source::Project(Box::new(input), columns))
             }
             JoinTree::Table(table) => {
-                let sample = table.sample.iter().flat_map(|own| [&own.percentage].into_iter().chain(&own.seed));
+                let sample =
+                    table.sample.iter().flat_map(|sample| [&sample.percentage].into_iter().chain(&sample.seed));
                 let exprs = Vec::from_iter(sample.map(Scalar::expr).chain(&table.security).cloned());
                 let mut footprint = Footprint::of([], &self.split(&exprs));
                 footprint.columns.extend(table.columns.iter().map(|(id, _)| *id));
@@ -233,10 +234,10 @@ impl Relation {
                     has_subplan(expr)
                         || expr.find(0, &mut |part, _| as_column(part).filter(|id| self.columns.contains(id))).is_some()
                 };
-                Predicate::of(condition.expr(), &reads_row).is_some_and(|own| {
-                    as_column(own.subject).is_some_and(|id| pushable.contains(&id))
-                        && own.class == order_class(own.subject.ty)
-                        && !matches!(own.test, Test::Operator(..))
+                Predicate::of(condition.expr(), &reads_row).is_some_and(|predicate| {
+                    as_column(predicate.subject).is_some_and(|id| pushable.contains(&id))
+                        && predicate.class == order_class(predicate.subject.ty)
+                        && !matches!(predicate.test, Test::Operator(..))
                 })
             }
             Source::List(list) => list.items.iter().all(|item| item.relation.admits(condition)),
@@ -259,11 +260,15 @@ impl Relation {
     /// columns.
     pub fn is_unique_for(&self, conditions: &[Rc<Condition>], estimator: &Estimator) -> bool {
         let reads_row = |expr: &Expr| estimator.reads(expr, |id| self.columns.contains(&id));
-        let predicates =
-            conditions.iter().filter(|own| !own.is_volatile).filter_map(|own| Predicate::of(own.expr(), &reads_row));
+        let predicates = conditions
+            .iter()
+            .filter(|condition| !condition.is_volatile)
+            .filter_map(|condition| Predicate::of(condition.expr(), &reads_row));
         let equalities = Vec::from_iter(predicates.filter(Predicate::is_equality));
         let is_fixed = |id: &ColumnId| {
-            equalities.iter().any(|own| as_column(own.subject) == Some(*id) && own.class == order_class(own.subject.ty))
+            equalities.iter().any(|equality| {
+                as_column(equality.subject) == Some(*id) && equality.class == order_class(equality.subject.ty)
+            })
         };
         match &self.source {
             Source::Table(table) => table.is_unique_for(&Vec::from_iter(&equalities)),
@@ -274,12 +279,13 @@ impl Relation {
 
     pub fn plan(&mut self, host: &mut dyn JoinHost, request: Request) -> SqlResult<Path> {
         host.check_interrupts()?;
-        let own = if let Source::List(list) = &self.source { &list.conditions[..] } else { &[] };
+        let list_conditions = if let Source::List(list) = &self.source { &list.conditions[..] } else { &[] };
         let mut needed = &self.columns & request.needed;
-        if request.conditions.iter().chain(own).any(|condition| condition.is_false()) {
+        if request.conditions.iter().chain(list_conditions).any(|condition| condition.is_false()) {
             return Ok(access::no_rows(needed, request.goal));
         }
-        let (inside, above): (Vec<_>, Vec<_>) = request.conditions.iter().cloned().partition(|own| self.takes(own));
+        let (inside, above): (Vec<_>, Vec<_>) =
+            request.conditions.iter().cloned().partition(|condition| self.takes(condition));
         needed.extend(above.iter().flat_map(|condition| &condition.columns));
         let request = Request { conditions: &inside, needed: &needed, goal: request.goal };
         let Path { node, presorted } = match &mut self.source {
@@ -289,7 +295,7 @@ impl Relation {
                 DerivedSource::Node(node) => Path { node: node.clone(), presorted: 0 },
                 DerivedSource::Subquery { id, .. } => host.plan_subquery(
                     *id,
-                    inside.iter().map(|own| own.expr().clone()).collect(),
+                    inside.iter().map(|condition| condition.expr().clone()).collect(),
                     &needed,
                     request.goal,
                 )?,

@@ -115,8 +115,8 @@ impl JoinSet {
                 && one.estimate.total <= other.estimate.total * FUZZ
                 && (goal.rows.is_none() || one.estimate.startup <= other.estimate.startup * FUZZ)
         };
-        if !self.candidates.iter().any(|known| is_as_good(known, &new)) {
-            self.candidates.retain(|known| !is_as_good(&new, known));
+        if !self.candidates.iter().any(|candidate| is_as_good(candidate, &new)) {
+            self.candidates.retain(|candidate| !is_as_good(&new, candidate));
             self.candidates.push(new);
         }
     }
@@ -163,7 +163,8 @@ impl Search<'_> {
             level.iter().try_for_each(|(items, outer)| self.extend(items, outer, &mut next))?;
             level = self.keep_cheapest(next, (SEARCH_EFFORT / count.pow(2)).max(1));
         }
-        let cost = |own: &Candidate| self.goal.cost(own.estimate, own.presorted, self.host.estimator());
+        let cost =
+            |candidate: &Candidate| self.goal.cost(candidate.estimate, candidate.presorted, self.host.estimator());
         let best =
             level.values().flat_map(|all| &all.candidates).min_by(|left, right| cost(left).total_cmp(&cost(right)));
         let best = best.ok_or_else(|| SqlError::internal("the relations of a join read each other"))?;
@@ -209,7 +210,7 @@ impl Search<'_> {
         };
         let [left, right] = [0, 1].map(|at: usize| {
             let rows = sides[at].iter().map(|item| self.base_rows(item)).fold(1.0, f64::max);
-            estimator.origin(expr.children()[at]).map_or((rows, rows), |known| (known.distinct, known.table_rows))
+            estimator.origin(expr.children()[at]).map_or((rows, rows), |origin| (origin.distinct, origin.table_rows))
         });
         ClauseEstimate {
             selectivity: 1.0 / left.0.max(right.0),
@@ -252,8 +253,8 @@ impl Search<'_> {
         let mut step = Step { item, join_type: vertex.join_type, on: Vec::new(), after: Vec::new() };
         for at in vertex.clauses.iter().copied() {
             let JoinClause { items, on_of, equivalence, .. } = &self.graph.clauses[at];
-            let is_implied =
-                equivalence.is_some() && step.on.iter().any(|own| self.graph.clauses[*own].equivalence == *equivalence);
+            let is_implied = equivalence.is_some()
+                && step.on.iter().any(|clause_index| self.graph.clauses[*clause_index].equivalence == *equivalence);
             match (items.is_subset(&all), *on_of == Some(item)) {
                 (false, true) => return None,
                 (true, false) if vertex.join_type != JoinType::Inner => step.after.push(at),
@@ -289,14 +290,14 @@ impl Search<'_> {
     pub fn fanout(&self, step: &Step, is_unique: bool) -> f64 {
         let (mut of_keys, mut of_others, mut matched) = (1.0_f64, 1.0_f64, 1.0_f64);
         let (mut rarest, mut table_rows) = (1.0_f64, f64::INFINITY);
-        for (clause, known) in step.on.iter().map(|at| (&self.graph.clauses[*at], &self.statistics[*at])) {
+        for (clause, statistics) in step.on.iter().map(|at| (&self.graph.clauses[*at], &self.statistics[*at])) {
             let Some(side) = clause.side_of(step.item) else {
-                of_others *= known.selectivity;
+                of_others *= statistics.selectivity;
                 continue;
             };
-            of_keys *= known.selectivity;
-            (rarest, table_rows) = (rarest.min(known.selectivity), table_rows.min(known.table_rows));
-            matched = matched.min(known.distinct[side] / known.distinct[1 - side]);
+            of_keys *= statistics.selectivity;
+            (rarest, table_rows) = (rarest.min(statistics.selectivity), table_rows.min(statistics.table_rows));
+            matched = matched.min(statistics.distinct[side] / statistics.distinct[1 - side]);
         }
         // Several join equalities usually form one multi-column foreign key, so they are not independent. Assume that
         // together they match about one of the referenced table's `table_rows` rows, not fewer.
@@ -324,10 +325,14 @@ impl Search<'_> {
         sets.sort_by_cached_key(|(_, set)| {
             // Rank each partial join by its cost plus one key lookup per result row, as a rough cost of the remaining
             // joins. `to_bits` makes the cost sortable: positive floats sort like their bit patterns.
-            let cost = |own: &Candidate| {
-                self.goal.cost(cost::per_row(own.estimate, cost::GET, set.rows), own.presorted, self.host.estimator())
+            let cost = |candidate: &Candidate| {
+                self.goal.cost(
+                    cost::per_row(candidate.estimate, cost::GET, set.rows),
+                    candidate.presorted,
+                    self.host.estimator(),
+                )
             };
-            set.candidates.iter().map(|own| cost(own).to_bits()).min()
+            set.candidates.iter().map(|candidate| cost(candidate).to_bits()).min()
         });
         sets.into_iter().take(count).collect()
     }

@@ -33,11 +33,11 @@ impl BlockOrigin {
     /// `None` if a condition contains a subquery or reads a column that is not in `columns`.
     pub fn result_query(&self, columns: &[ColumnId], conditions: &[Expr]) -> Option<Query> {
         let mut query = Query { write: None, ..self.query.clone() };
-        let mut wanted = columns.iter().peekable();
+        let mut remaining = columns.iter().peekable();
         for (target, column) in query.targets.iter_mut().filter(|target| !target.junk).zip(&self.output) {
-            target.junk = wanted.next_if_eq(&column).is_none();
+            target.junk = remaining.next_if_eq(&column).is_none();
         }
-        if wanted.next().is_some() || conditions.iter().any(has_subplan) {
+        if remaining.next().is_some() || conditions.iter().any(has_subplan) {
             return None;
         }
         if conditions.is_empty() {
@@ -50,7 +50,7 @@ impl BlockOrigin {
             let Some(column) = eval::as_column(expr) else { return Ok::<_, ()>(false) };
             *expr = columns
                 .iter()
-                .position(|own| *own == column)
+                .position(|candidate| *candidate == column)
                 .and_then(|place| variable(&relation, 0, place))
                 .ok_or(())?;
             Ok(true)
@@ -82,7 +82,7 @@ impl BlockOrigin {
     /// subquery in FROM is first added to that subquery's select list.
     fn expose(&self, relations: &mut [Relation], column: ColumnId) -> Option<Expr> {
         self.relations.iter().zip(relations).enumerate().find_map(|(at, ((registers, inner), relation))| {
-            if let Some(place) = registers.iter().position(|own| *own == Some(column)) {
+            if let Some(place) = registers.iter().position(|register| *register == Some(column)) {
                 return variable(relation, at, place);
             }
             let subquery = relation.subquery.as_deref_mut()?;

@@ -34,7 +34,7 @@ fn reduce(tree: JoinTree, strict: &[&Expr], exact: &[&Expr]) -> JoinTree {
             let items: Vec<_> = items.into_iter().map(|item| reduce(item, &strict, &exact)).collect();
             let always_null = anti_joined_columns(&items);
             conditions
-                .retain(|condition| !tested_for_null(condition).is_some_and(|known| always_null.contains(&known)));
+                .retain(|condition| !tested_for_null(condition).is_some_and(|column| always_null.contains(&column)));
             inner_join(items, conditions)
         }
         JoinTree::Project { input, columns } => with_placeholders(reduce(*input, strict, exact), columns),
@@ -50,11 +50,13 @@ fn reduce(tree: JoinTree, strict: &[&Expr], exact: &[&Expr]) -> JoinTree {
             if join_type == JoinType::Left && is_excluded(&right, &conditions, exact) {
                 join_type = JoinType::Anti;
             }
-            let own = extended(&[], &conditions);
+            let own_conditions = extended(&[], &conditions);
             let (left, right) = match join_type {
                 JoinType::Full => (reduce(*left, &[], &[]), reduce(*right, &[], &[])),
-                JoinType::Semi => (reduce(*left, &extended(strict, &conditions), exact), reduce(*right, &own, &[])),
-                _ => (reduce(*left, strict, exact), reduce(*right, &own, &[])),
+                JoinType::Semi => {
+                    (reduce(*left, &extended(strict, &conditions), exact), reduce(*right, &own_conditions, &[]))
+                }
+                _ => (reduce(*left, strict, exact), reduce(*right, &own_conditions, &[])),
             };
             outer_join(join_type, left, right, conditions)
         }
@@ -62,8 +64,8 @@ fn reduce(tree: JoinTree, strict: &[&Expr], exact: &[&Expr]) -> JoinTree {
     }
 }
 
-fn extended<'e>(above: &[&'e Expr], own: &'e [Expr]) -> Vec<&'e Expr> {
-    above.iter().copied().chain(own).collect()
+fn extended<'e>(above: &[&'e Expr], exprs: &'e [Expr]) -> Vec<&'e Expr> {
+    above.iter().copied().chain(exprs).collect()
 }
 
 /// Returns whether `conditions` reject every row in which `side` is NULL-extended.

@@ -10,13 +10,13 @@ use crate::{
 };
 
 /// Builds an inner join of `parts`, flattening nested inner joins. Their conditions come before `own`.
-pub(crate) fn inner_join(parts: impl IntoIterator<Item = JoinTree>, own: Vec<Expr>) -> JoinTree {
+pub(crate) fn inner_join(parts: impl IntoIterator<Item = JoinTree>, exprs: Vec<Expr>) -> JoinTree {
     let (mut items, mut conditions) = (Vec::new(), Vec::new());
     for (more_items, more_conditions) in parts.into_iter().map(into_items) {
         items.extend(more_items);
         conditions.extend(more_conditions);
     }
-    conditions.extend(own);
+    conditions.extend(exprs);
     if items.len() == 1 && conditions.is_empty() { items.remove(0) } else { JoinTree::Inner { items, conditions } }
 }
 

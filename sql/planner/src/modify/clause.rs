@@ -49,7 +49,7 @@ impl WritePlanner<'_, '_> {
     /// attribute number by which the clause refers to `tableoid`.
     fn row(&mut self, clause: &Query, relation: usize, table_oid: i16) -> (RowRegisters, BTreeMap<i16, Expr>) {
         let (read, columns) = (attributes_read(clause, relation), &clause.relations[relation].columns);
-        let own = (1..).zip(columns).map(|(attnum, column)| {
+        let user_columns = (1..).zip(columns).map(|(attnum, column)| {
             (attnum, RowColumn::Column(attnum as usize - 1), column.name.as_str(), column.ty, column.typmod)
         });
         let system = [
@@ -60,7 +60,7 @@ impl WritePlanner<'_, '_> {
         ];
         let alias = if relation == 0 { &self.relation.alias } else { "excluded" };
         let (mut registers, mut exprs) = (Vec::new(), BTreeMap::new());
-        for (attnum, column, name, type_oid, typmod) in own.chain(system) {
+        for (attnum, column, name, type_oid, typmod) in user_columns.chain(system) {
             if read.contains(&attnum) || (read.contains(&0) && matches!(column, RowColumn::Column(_))) {
                 let register = self.planner.state().named_column(type_oid, alias, name);
                 registers.push((register, column));

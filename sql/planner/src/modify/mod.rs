@@ -217,7 +217,9 @@ fn row_identity(table: TableRelation) -> SqlResult<RowIdentity> {
     Ok(RowIdentity { table: table.table, key, table_oid, columns: table.columns })
 }
 
-fn register(table: &TableRelation, wanted: ScanColumn) -> SqlResult<ColumnId> {
-    let found = table.columns.iter().find(|(_, column)| *column == wanted);
-    found.map(|(register, _)| *register).ok_or_else(|| SqlError::internal(format!("a locked table has no {wanted:?}")))
+fn register(table: &TableRelation, wanted_column: ScanColumn) -> SqlResult<ColumnId> {
+    let found = table.columns.iter().find(|(_, column)| *column == wanted_column);
+    found
+        .map(|(register, _)| *register)
+        .ok_or_else(|| SqlError::internal(format!("a locked table has no {wanted_column:?}")))
 }

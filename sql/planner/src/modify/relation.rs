@@ -76,7 +76,7 @@ pub(super) fn resolve(state: &PlannerState<'_>, query: &Query, write: &WriteClau
 /// statement's parameters leave none.
 fn arbiter_names(state: &PlannerState<'_>, write: &WriteClause, places: &[usize]) -> SqlResult<Vec<String>> {
     let request = &state.request;
-    let is_top_level = request.statement.query().write.as_ref().is_some_and(|own| own.table == write.table);
+    let is_top_level = request.statement.query().write.as_ref().is_some_and(|query| query.table == write.table);
     let excluded =
         if is_top_level { request.statement.false_arbiters(request.parameters, request.runtime)? } else { Vec::new() };
     let indexes = places.iter().map(|at| &write.unique[*at]).filter(|index| !excluded.contains(&index.oid));
@@ -105,7 +105,7 @@ pub(super) fn function_effects(state: &PlannerState<'_>) -> Effects {
     let mut effects = Effects::default();
     for oid in &state.request.statement.query().funcs {
         let (volatility, asks) =
-            tree::function(*oid).map_or((Volatility::Volatile, true), |known| (known.volatility, known.asks));
+            tree::function(*oid).map_or((Volatility::Volatile, true), |function| (function.volatility, function.asks));
         let (is_volatile, is_users) = (volatility == Volatility::Volatile, asks && object_of(*oid).is_some());
         effects.is_volatile |= is_volatile;
         effects.calls_users |= is_users;

@@ -30,7 +30,7 @@ impl ColumnarMode {
     /// Parses a value of the setting, ignoring case; `None` if it is unknown.
     pub fn parse(name: &str) -> Option<Self> {
         let all = [("auto", ColumnarMode::Auto), ("force", ColumnarMode::Force), ("off", ColumnarMode::Off)];
-        all.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, mode)| mode)
+        all.into_iter().find(|(candidate, _)| candidate.eq_ignore_ascii_case(name)).map(|(_, mode)| mode)
     }
 }
 

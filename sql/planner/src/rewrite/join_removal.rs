@@ -18,13 +18,13 @@ use crate::{
 /// Returns whether a left join with the right side `right` can be removed. `conditions` are the conjuncts of its ON
 /// clause, and `read` has the columns that are used above the join.
 pub(super) fn is_removable(state: &PlannerState, right: &JoinTree, conditions: &[Expr], read: &Columns) -> bool {
-    let own = tree_columns(right);
-    if !own.is_disjoint(read) || Usage::new(&state.estimator).trees([right]).is_volatile {
+    let columns = tree_columns(right);
+    if !columns.is_disjoint(read) || Usage::new(&state.estimator).trees([right]).is_volatile {
         return false;
     }
     let sides = conditions.iter().filter_map(as_equality).flat_map(|(left, right, _)| [(left, right), (right, left)]);
     let fixed: Columns = sides
-        .filter(|(_, value)| state.estimator.columns(value).is_disjoint(&own))
+        .filter(|(_, value)| state.estimator.columns(value).is_disjoint(&columns))
         .filter_map(|(key, _)| key_column(key))
         .collect();
     tree_keys(right).iter().any(|key| key.iter().all(|column| fixed.contains(column)))

@@ -105,9 +105,9 @@ fn drop_dependent_keys(grouping: &mut Grouping, tree: &JoinTree) {
             && let Some(primary) = primary_key(table)
             && primary.iter().all(|column| grouping.keys.iter().any(|key| is_exact_on(key, *column)))
         {
-            grouping
-                .keys
-                .retain(|key| primary.contains(&key.column) || table_columns(table).all(|own| own != key.column));
+            grouping.keys.retain(|key| {
+                primary.contains(&key.column) || table_columns(table).all(|table_column| table_column != key.column)
+            });
         }
     });
 }

@@ -107,10 +107,10 @@ fn subplan_kind(state: &PlannerState, subquery: &SubQuery, is_correlated: bool) 
 
 /// Converts an equality to a hash key, if one side reads only the subquery's own columns (`own`) and the other none of
 /// them.
-fn hash_key(state: &PlannerState, condition: &Expr, own: &Columns) -> Option<JoinKey> {
+fn hash_key(state: &PlannerState, condition: &Expr, columns: &Columns) -> Option<JoinKey> {
     let (left, right, order) = as_equality(condition)?;
     let fits = |(outer, inner): &(&Expr, &Expr)| {
-        state.estimator.columns(outer).is_disjoint(own) && state.estimator.columns(inner).is_subset(own)
+        state.estimator.columns(outer).is_disjoint(columns) && state.estimator.columns(inner).is_subset(columns)
     };
     let (outer, inner) = [(left, right), (right, left)].into_iter().find(fits)?;
     Some(JoinKey { outer: Scalar::new(outer.clone()), inner: Scalar::new(inner.clone()), order })

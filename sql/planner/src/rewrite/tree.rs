@@ -115,8 +115,8 @@ fn simplify_derived(
 
 fn simplify_set(state: &mut PlannerState, set: &mut SetOperation, read: &Columns) -> SqlResult<()> {
     if set.kind == SetOperator::Union && set.all {
-        let kept: Vec<usize> = (0..set.columns.len()).filter(|at| read.contains(&set.columns[*at])).collect();
-        let narrow = |columns: &mut Vec<ColumnId>| *columns = kept.iter().map(|at| columns[*at]).collect();
+        let kept_positions: Vec<usize> = (0..set.columns.len()).filter(|at| read.contains(&set.columns[*at])).collect();
+        let narrow = |columns: &mut Vec<ColumnId>| *columns = kept_positions.iter().map(|at| columns[*at]).collect();
         set.inputs.iter_mut().map(|input| &mut input.output).chain([&mut set.columns]).for_each(narrow);
     }
     set.inputs.iter_mut().try_for_each(|input| simplify_block(state, input))

@@ -27,13 +27,13 @@ const MAX_JOINS: usize = 32;
 pub(super) fn join_subqueries(state: &mut PlannerState, mut input: Node, assignments: &mut Assignments) -> Node {
     let mut candidates = Vec::new();
     assignments.iter().for_each(|(_, expr)| unconditional_subplans(expr, &mut candidates));
-    let mut own = Columns::new();
-    if candidates.is_empty() || input.estimate.rows <= 1.0 || !can_read_ahead(state, &input, &mut own) {
+    let mut own_columns = Columns::new();
+    if candidates.is_empty() || input.estimate.rows <= 1.0 || !can_read_ahead(state, &input, &mut own_columns) {
         return input;
     }
     for id in candidates.into_iter().take(MAX_JOINS) {
         let SubLink::Planned { plan, readers: 1, .. } = &state.sublinks[id.index()] else { continue };
-        if !is_lookup(plan, &own) {
+        if !is_lookup(plan, &own_columns) {
             continue;
         }
         let (root, is_exists) = (plan.root.clone(), matches!(plan.kind, SubplanKind::Exists));

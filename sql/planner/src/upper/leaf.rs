@@ -52,14 +52,14 @@ fn estimate(state: &PlannerState, columns: &[ColumnId], rows: f64, startup: f64)
 pub(super) fn call_rows(state: &PlannerState, expr: &Expr) -> f64 {
     let ExprKind::Func(call) = &expr.kind else { return 1.0 };
     let Some(function) = tree::function(call.oid).filter(|_| call.retset) else { return 1.0 };
-    let known = match (function.name, call.args.first().map(|first| &first.kind)) {
+    let row_count = match (function.name, call.args.first().map(|first| &first.kind)) {
         ("generate_series", _) => series_length(&call.args),
         ("unnest", Some(ExprKind::Const(Value::Array(array)))) => Some(array.values.len() as f64),
         ("unnest", Some(ExprKind::Array { elements, multidims: false, .. })) => Some(elements.len() as f64),
         ("unnest", _) => Some(UNKNOWN_ELEMENTS),
         _ => None,
     };
-    state.request.statement.names().function_rows(call.oid).or(known).unwrap_or(UNKNOWN_ROWS).max(1.0)
+    state.request.statement.names().function_rows(call.oid).or(row_count).unwrap_or(UNKNOWN_ROWS).max(1.0)
 }
 
 fn series_length(arguments: &[Expr]) -> Option<f64> {

@@ -46,8 +46,8 @@ impl Recheck<'_> {
         !self.estimator.columns(expr).is_disjoint(&self.changed) || self.estimator.is_volatile(expr)
     }
 
-    fn affected(&self, mut below: Vec<Expr>, own: &[Expr]) -> Vec<Expr> {
-        below.extend(own.iter().filter(|condition| self.can_change(condition)).cloned());
+    fn affected(&self, mut below: Vec<Expr>, exprs: &[Expr]) -> Vec<Expr> {
+        below.extend(exprs.iter().filter(|condition| self.can_change(condition)).cloned());
         below
     }
 

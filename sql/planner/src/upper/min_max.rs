@@ -63,7 +63,8 @@ fn as_extremum(call: &Expr) -> Option<(&Expr, bool)> {
 /// Plans one `min` or `max` call as an index scan with LIMIT 1; `None` if no index has the argument's order.
 fn plan_call(state: &mut PlannerState, tree: &JoinTree, column: ColumnId, call: &Expr) -> SqlResult<Option<Node>> {
     let Some((argument, descending)) = as_extremum(call) else { return Ok(None) };
-    let (argument, collator) = Collator::of_prefixed(argument).map_or((argument, None), |(own, by)| (own, Some(by)));
+    let (argument, collator) =
+        Collator::of_prefixed(argument).map_or((argument, None), |(inner, by)| (inner, Some(by)));
     for nulls_first in [descending, !descending] {
         let mut order = SortOrder::ascending(argument.ty);
         (order.descending, order.nulls_first, order.collator) = (descending, nulls_first, collator);

@@ -93,8 +93,8 @@ pub(super) fn has_row_subplan(state: &PlannerState, condition: &Expr) -> bool {
 /// has no grouping. Returns `None` if that could change the result.
 pub(super) fn below_targets(state: &PlannerState, block: &Block, condition: &Expr) -> Option<Expr> {
     let read = state.estimator.columns(condition);
-    let own = || read.iter().filter(|column| block.output.contains(column));
-    let reads_only = |keys: &[SortKey]| own().all(|column| keys.iter().any(|key| key.column == *column));
+    let output_columns = || read.iter().filter(|column| block.output.contains(column));
+    let reads_only = |keys: &[SortKey]| output_columns().all(|column| keys.iter().any(|key| key.column == *column));
     let reads_row = |expr: &Expr| state.estimator.reads(expr, |column| block.output.contains(&column));
     let is_safe = !block.limit.is_present()
         && keeps_call_counts(state, block, condition)
@@ -125,7 +125,7 @@ fn below_groups(state: &PlannerState, grouping: &Grouping, condition: &Expr) -> 
 /// nondeterministic collation, that is certain only if the condition compares it under the same collation.
 pub(super) fn keeps_groups(condition: &Expr, keys: &[SortKey]) -> bool {
     fn reads_bytes(expr: &Expr, key: &SortKey) -> bool {
-        let is_column = |own: &Expr| as_column(without_relabeling(own)) == Some(key.column);
+        let is_column = |operand: &Expr| as_column(without_relabeling(operand)) == Some(key.column);
         match Collator::of_key(expr) {
             Some((operand, collator)) if is_column(operand) => Some(collator) != key.order.collator,
             _ => is_column(expr) || expr.children().into_iter().any(|child| reads_bytes(child, key)),

@@ -60,11 +60,12 @@ pub(super) fn plan_set(
 /// condition is pushed only if every input accepts it, as in PostgreSQL.
 fn moves_into_inputs(state: &PlannerState, set: &SetOperation, condition: &Expr) -> bool {
     let takes = |input: &Block| {
-        let Some(own) = input_condition(state, set, input, condition).and_then(|own| below_targets(state, input, &own))
+        let Some(pushed) =
+            input_condition(state, set, input, condition).and_then(|pushed| below_targets(state, input, &pushed))
         else {
             return false;
         };
-        nested_set(state, input).is_none_or(|nested| moves_into_inputs(state, nested, &own))
+        nested_set(state, input).is_none_or(|nested| moves_into_inputs(state, nested, &pushed))
     };
     let appends = set.kind == SetOperator::Union && set.all;
     passes_conditions(set)

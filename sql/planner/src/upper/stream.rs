@@ -32,7 +32,7 @@ pub(super) fn group_count<'k>(state: &PlannerState, keys: impl IntoIterator<Item
 /// Returns the expression by which the projections at the top of `node` compute `column`.
 fn definition(node: &Node, column: ColumnId) -> Option<&Expr> {
     match &*node.kind {
-        NodeKind::Project(project) => match project.columns.iter().find(|(own, _)| *own == column) {
+        NodeKind::Project(project) => match project.columns.iter().find(|(candidate, _)| *candidate == column) {
             Some((_, scalar)) => Some(scalar.expr()),
             None => definition(&project.input, column),
         },
@@ -53,7 +53,7 @@ impl Stream {
 
     /// Returns whether rows with equal `keys` are adjacent.
     pub fn is_grouped_by(&self, keys: &[SortKey]) -> bool {
-        let length = self.order.iter().take_while(|known| keys.contains(known)).count();
+        let length = self.order.iter().take_while(|candidate| keys.contains(candidate)).count();
         keys.iter().all(|key| self.order[..length].contains(key))
     }
 

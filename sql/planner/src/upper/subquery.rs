@@ -17,11 +17,12 @@ use crate::{
 
 impl JoinHost for PlannerState<'_> {
     fn plan_subquery(&mut self, id: usize, conditions: Vec<Expr>, _: &Columns, goal: &PathGoal) -> SqlResult<Path> {
-        let is_same =
-            |known: &PathGoal| (&known.order, known.can_hash, known.rows) == (&goal.order, goal.can_hash, goal.rows);
-        let mut known = self.derived_paths.iter().filter(|known| known.id == id);
-        if let Some(known) = known.find(|known| known.conditions == conditions && is_same(&known.goal)) {
-            return Ok(known.path.clone());
+        let is_same = |known_goal: &PathGoal| {
+            (&known_goal.order, known_goal.can_hash, known_goal.rows) == (&goal.order, goal.can_hash, goal.rows)
+        };
+        let mut same_id = self.derived_paths.iter().filter(|candidate| candidate.id == id);
+        if let Some(cached) = same_id.find(|candidate| candidate.conditions == conditions && is_same(&candidate.goal)) {
+            return Ok(cached.path.clone());
         }
         let derived = Rc::clone(&self.derived[id]);
         let keys = goal.order.iter().map_while(|(expr, order)| {

@@ -23,7 +23,9 @@ impl Handler {
     /// Returns whether the handler catches this SQLSTATE. A condition that ends in 000 stands for its whole class.
     fn catches(&self, code: &str) -> bool {
         self.conditions.iter().any(|condition| match condition {
-            Some(own) => own == code || own.strip_suffix("000").is_some_and(|class| code.starts_with(class)),
+            Some(sqlstate) => {
+                sqlstate == code || sqlstate.strip_suffix("000").is_some_and(|class| code.starts_with(class))
+            }
             None => code != state::QUERY_CANCELED && code != state::ASSERT_FAILURE,
         })
     }

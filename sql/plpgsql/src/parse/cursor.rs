@@ -54,7 +54,7 @@ impl Parser<'_> {
             if self.is_name(start) && self.keyword(start + 1) == ":=" {
                 let name = self.name()?;
                 let unknown = || refuse(self, start, format!("{cursor} has no argument named \"{name}\""));
-                position = names.iter().position(|known| known == name).ok_or_else(unknown)?;
+                position = names.iter().position(|candidate| candidate == name).ok_or_else(unknown)?;
                 self.at += 1;
             }
             if arguments[position].is_some() {

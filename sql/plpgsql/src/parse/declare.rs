@@ -25,11 +25,11 @@ impl<'a> Parser<'a> {
         if !self.is_name(self.at) {
             return Ok(());
         }
-        let given = self.name()?;
+        let end_label = self.name()?;
         let message = match self.program.names[label].text.as_str() {
-            own if own == given => return Ok(()),
-            "" => format!("end label \"{given}\" specified for unlabeled block"),
-            own => format!("end label \"{given}\" differs from block's label \"{own}\""),
+            block_label if block_label == end_label => return Ok(()),
+            "" => format!("end label \"{end_label}\" specified for unlabeled block"),
+            block_label => format!("end label \"{end_label}\" differs from block's label \"{block_label}\""),
         };
         Err(self.error_at(self.at - 1, state::SYNTAX_ERROR, message))
     }

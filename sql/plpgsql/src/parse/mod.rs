@@ -70,9 +70,9 @@ pub trait Resolver {
     /// position of an error refers to the text of [`TypeName::Written`].
     fn data_type(&self, name: &TypeName) -> std::result::Result<Option<Type>, Report>;
     /// Fails unless the variable `name` may have this type.
-    fn check_variable(&self, name: &str, of: Type) -> std::result::Result<(), Report>;
+    fn check_variable(&self, name: &str, data_type: Type) -> std::result::Result<(), Report>;
     /// Returns the oid of the collation with this dotted name. Fails if there is none, or if the type has no collations.
-    fn collation(&self, name: &[&str], of: Type) -> std::result::Result<u32, Report>;
+    fn collation(&self, name: &[&str], data_type: Type) -> std::result::Result<u32, Report>;
     /// Checks the syntax of an SQL statement. The position of an error refers to `statement`.
     fn check_syntax(&self, statement: &str) -> std::result::Result<(), Report>;
     /// Returns the SQLSTATEs of the errors with this condition name.
@@ -328,7 +328,9 @@ impl<'a> Parser<'a> {
 
     fn is_declared_here(&self, name: &str) -> bool {
         let visible = self.program.visible(self.scope);
-        visible.take_while(|(_, it)| matches!(it.meaning, NameTarget::Variable(_))).any(|(_, it)| it.text == name)
+        visible
+            .take_while(|(_, column)| matches!(column.meaning, NameTarget::Variable(_)))
+            .any(|(_, column)| column.text == name)
     }
 
     /// Adds a variable that no name refers to yet.

@@ -24,8 +24,9 @@ pub use self::publisher::{Connection, Connector, TextRow};
 
 /// Returns the databases that have a subscription, given the catalog of all databases.
 pub fn databases(all: &CatalogSnapshot) -> Vec<Database> {
-    let has_one =
-        |known: &Database| all.subscriptions().any(|(object, _)| database::own(known.id, &object.schema).is_some());
+    let has_one = |database: &Database| {
+        all.subscriptions().any(|(object, _)| database::own(database.id, &object.schema).is_some())
+    };
     if all.subscriptions().next().is_none() { Vec::new() } else { all.databases().filter(has_one).collect() }
 }
 

@@ -111,13 +111,13 @@ pub async fn create(txn: &Txn, name: &str) -> SqlResult<Origin> {
         return Err(exceeded("replication origin name is too long"));
     }
     let newest = lock_definitions(txn).await?;
-    let known = all(&newest).await?;
-    if known.iter().any(|origin| origin.name == name) {
+    let origins = all(&newest).await?;
+    if origins.iter().any(|origin| origin.name == name) {
         let message = "duplicate key value violates unique constraint \"pg_replication_origin_roname_index\"";
         return Err(SqlError::new(SqlState::UNIQUE_VIOLATION, message)
             .with_detail(format!("Key (roname)=({name}) already exists.")));
     }
-    let id = (1..=MAX_ID).find(|id| known.get(*id as usize - 1).is_none_or(|origin| origin.id != *id));
+    let id = (1..=MAX_ID).find(|id| origins.get(*id as usize - 1).is_none_or(|origin| origin.id != *id));
     let id = id.ok_or_else(|| exceeded("could not find free replication origin ID"))?;
     let origin = Origin { id, name: name.to_owned(), incarnation: newest.read_ts().await?.0 };
     records::lock::<Origin>(txn, &origin.key(DEFINITIONS)).await?;

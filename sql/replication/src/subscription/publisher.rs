@@ -86,8 +86,8 @@ fn field(row: &TextRow, at: usize) -> &str {
 }
 
 /// Puts `what` before the message of the publisher's error.
-fn failed(what: String, error: SqlError) -> SqlError {
-    let message = format!("{what}: {}", error.message);
+fn failed(description: String, error: SqlError) -> SqlError {
+    let message = format!("{description}: {}", error.message);
     error.with_message(message)
 }
 
@@ -105,8 +105,8 @@ impl Publisher {
         Ok(Publisher { connection })
     }
 
-    async fn query(&mut self, sql: &str, what: &str) -> SqlResult<Vec<TextRow>> {
-        self.connection.query(sql).await.map_err(|error| failed(format!("could not {what}"), error))
+    async fn query(&mut self, sql: &str, description: &str) -> SqlResult<Vec<TextRow>> {
+        self.connection.query(sql).await.map_err(|error| failed(format!("could not {description}"), error))
     }
 
     /// Returns those of `publications` that do not exist.
@@ -119,23 +119,23 @@ impl Publisher {
     /// Returns the schema and the name of each table under whose name the publications send changes. A partition is
     /// left out if its changes come as those of an ancestor.
     pub async fn tables(&mut self, publications: &[String]) -> SqlResult<Vec<(String, String)>> {
-        let what = "receive list of replicated tables from the publisher";
+        let description = "receive list of replicated tables from the publisher";
         let names = list(publications, literal);
         let sql = format!(
             "SELECT DISTINCT c.oid, t.schemaname, t.tablename FROM {PUBLISHED_TABLES} WHERE t.pubname IN ({names})"
         );
-        let tables = self.query(&sql, what).await?;
+        let tables = self.query(&sql, description).await?;
         let sql = "SELECT i.inhrelid, i.inhparent FROM pg_catalog.pg_inherits i \
             JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid WHERE c.relispartition";
-        let partitions = self.query(sql, what).await?;
+        let partitions = self.query(sql, description).await?;
         let parents = BTreeMap::from_iter(partitions.iter().map(|row| (field(row, 0), field(row, 1))));
         let listed = BTreeMap::from_iter(tables.iter().map(|row| (field(row, 0), row)));
         let has_listed_ancestor = |oid: &str| {
             let ancestors = std::iter::successors(parents.get(oid), |oid| parents.get(**oid));
             ancestors.take(parents.len()).any(|oid| listed.contains_key(*oid))
         };
-        let own = tables.iter().filter(|row| !has_listed_ancestor(field(row, 0)));
-        Ok(own.map(|row| (field(row, 1).to_owned(), field(row, 2).to_owned())).collect())
+        let own_tables = tables.iter().filter(|row| !has_listed_ancestor(field(row, 0)));
+        Ok(own_tables.map(|row| (field(row, 1).to_owned(), field(row, 2).to_owned())).collect())
     }
 
     /// Creates the lasting slot of a subscription.
@@ -157,10 +157,10 @@ impl Publisher {
         (schema, name): (&str, &str),
         publications: &[String],
     ) -> SqlResult<TableCopy> {
-        let what = format!("start initial contents copy for table \"{schema}.{name}\"");
-        self.query("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ", &what).await?;
+        let description = format!("start initial contents copy for table \"{schema}.{name}\"");
+        self.query("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ", &description).await?;
         let sql = format!("CREATE_REPLICATION_SLOT {} TEMPORARY LOGICAL pgoutput (SNAPSHOT 'use')", identifier(slot));
-        let lsn: Lsn = self.query(&sql, &what).await?.first().map_or("", |row| field(row, 1)).parse()?;
+        let lsn: Lsn = self.query(&sql, &description).await?.first().map_or("", |row| field(row, 1)).parse()?;
         let sql = format!(
             "SELECT t.pubname, t.rowfilter, c.relkind, a.attname, a.attgenerated FROM {PUBLISHED_TABLES} \
              LEFT JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid AND a.attname = ANY (t.attnames) \
@@ -169,10 +169,10 @@ impl Publisher {
             literal(name),
             list(publications, literal)
         );
-        let rows = self.query(&sql, &what).await?;
+        let rows = self.query(&sql, &description).await?;
         let has_generated_columns = self.connection.server_version() >= GENERATED_COLUMNS_VERSION;
         let (sql, columns) = copy_statement((schema, name), &rows, has_generated_columns)?;
-        self.query(&sql, &what).await?;
+        self.query(&sql, &description).await?;
         Ok(TableCopy { columns, lsn })
     }
 

@@ -150,14 +150,15 @@ pub async fn tables(txn: &Txn, subscription: u32) -> SqlResult<Vec<TableState>> 
 }
 
 /// Makes `wanted` the tables of a subscription. New ones begin in `phase`, and the others keep their state.
-pub async fn set_tables(txn: &Txn, subscription: u32, wanted: &[u32], phase: TablePhase) -> SqlResult<()> {
-    let known = BTreeSet::from_iter(tables(&txn.at_fresh_snapshot(), subscription).await?.iter().map(|own| own.table));
-    let wanted = BTreeSet::from_iter(wanted.iter().copied());
-    let changed = Vec::from_iter(known.symmetric_difference(&wanted).copied());
+pub async fn set_tables(txn: &Txn, subscription: u32, table_ids: &[u32], phase: TablePhase) -> SqlResult<()> {
+    let stored_ids =
+        BTreeSet::from_iter(tables(&txn.at_fresh_snapshot(), subscription).await?.iter().map(|state| state.table));
+    let table_ids = BTreeSet::from_iter(table_ids.iter().copied());
+    let changed = Vec::from_iter(stored_ids.symmetric_difference(&table_ids).copied());
     let keys = Vec::from_iter(changed.iter().map(|table| table_key(subscription, *table)));
     records::lock_all::<TableState>(txn, &keys).await?;
     for (table, key) in changed.into_iter().zip(keys) {
-        match wanted.contains(&table) {
+        match table_ids.contains(&table) {
             true => records::put(txn, key, &TableState::new(table, phase, 0))?,
             false => txn.delete(key)?,
         }

@@ -95,8 +95,8 @@ pub struct Stream {
     pub wants_reply: bool,
 }
 
-fn violation(what: impl std::fmt::Display) -> SqlError {
-    SqlError::new(SqlState::PROTOCOL_VIOLATION, format!("invalid logical replication message: {what}"))
+fn violation(description: impl std::fmt::Display) -> SqlError {
+    SqlError::new(SqlState::PROTOCOL_VIOLATION, format!("invalid logical replication message: {description}"))
 }
 
 fn unix_us(time: i64) -> u64 {
@@ -171,7 +171,7 @@ impl Stream {
             Message::Relation { relation_id: id, namespace, relation_name, replica_identity, columns } => {
                 let (schema, name) = (namespace.to_string(), relation_name.to_string());
                 let new = RemoteRelation { id, schema, name, has_full_identity: replica_identity == b'f', columns };
-                if self.relations.get(&id).is_none_or(|known| **known != new) {
+                if self.relations.get(&id).is_none_or(|relation| **relation != new) {
                     self.relations.insert(id, Arc::new(new));
                 }
                 return Ok(());

@@ -24,7 +24,8 @@ const PG_DATABASE: u32 = 1262;
 pub fn rows(databases: &[Arc<CatalogSnapshot>]) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_shdepend");
     for (at, snapshot) in databases.iter().enumerate() {
-        for (address, role, kind) in uses(snapshot)?.into_iter().filter(|(own, ..)| at == 0 || own.class != PG_DATABASE)
+        for (address, role, kind) in
+            uses(snapshot)?.into_iter().filter(|(address, ..)| at == 0 || address.class != PG_DATABASE)
         {
             rows.push(&[
                 (
@@ -68,7 +69,9 @@ fn uses(snapshot: &CatalogSnapshot) -> SqlResult<Vec<(Address, u32, &'static str
                 uses.extend(addresses.iter().map(|address| (Address { column, ..*address }, role, kind)));
             }
             let policies = protection.policies.iter().filter(|policy| policy.roles.contains(&role));
-            uses.extend(policies.map(|own| (Address::new(pg::dependencies::PG_POLICY, oids::of(own.id)), role, "r")));
+            uses.extend(
+                policies.map(|policy| (Address::new(pg::dependencies::PG_POLICY, oids::of(policy.id)), role, "r")),
+            );
         }
     }
     for (oid, _, default) in pg_default_acl::entries(snapshot) {

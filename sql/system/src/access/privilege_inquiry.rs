@@ -56,42 +56,42 @@ fn role_of(catalog: &CatalogSnapshot, argument: Option<&Datum>) -> SqlResult<u32
 
 /// Parses a privilege list such as `SELECT, UPDATE WITH GRANT OPTION`. `known` maps an upper-case privilege name to its
 /// bit. Fails with 22023 for an unknown name.
-fn asked(list: &Datum, known: impl Fn(&str) -> Option<Privileges>) -> SqlResult<HeldPrivileges> {
-    let mut asked = HeldPrivileges::default();
-    let Datum::Text(list) = list else { return Ok(asked) };
+fn asked(list: &Datum, privilege_named: impl Fn(&str) -> Option<Privileges>) -> SqlResult<HeldPrivileges> {
+    let mut required = HeldPrivileges::default();
+    let Datum::Text(list) = list else { return Ok(required) };
     for item in list.as_str().split(',').map(str::trim) {
         let upper = item.to_ascii_uppercase();
         let option = upper.strip_suffix(" WITH GRANT OPTION").or_else(|| upper.strip_suffix(" WITH ADMIN OPTION"));
         let unknown =
             || SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("unrecognized privilege type: \"{item}\""));
-        let privilege = known(option.unwrap_or(&upper)).ok_or_else(unknown)?;
-        *(if option.is_some() { &mut asked.options } else { &mut asked.privileges }) |= privilege;
+        let privilege = privilege_named(option.unwrap_or(&upper)).ok_or_else(unknown)?;
+        *(if option.is_some() { &mut required.options } else { &mut required.privileges }) |= privilege;
     }
-    Ok(asked)
+    Ok(required)
 }
 
 fn has_role(catalog: &CatalogSnapshot, arguments: &[Datum]) -> SqlResult<bool> {
     const MEMBER: Privileges = acl::CREATE;
     let (member, rest) = arguments.split_at(arguments.len() - 2);
     let (member, role) = (role_of(catalog, member.first())?, role_of(catalog, rest.first())?);
-    let asked = asked(&rest[1], |word| {
-        [("MEMBER", MEMBER), ("USAGE", acl::USAGE)].iter().find(|known| known.0 == word).map(|known| known.1)
+    let requested = asked(&rest[1], |word| {
+        [("MEMBER", MEMBER), ("USAGE", acl::USAGE)].iter().find(|candidate| candidate.0 == word).map(|entry| entry.1)
     })?;
-    Ok((asked.options != 0 && catalog.roles().is_admin(member, role))
-        || (asked.privileges & MEMBER != 0 && catalog.is_member(member, role))
-        || (asked.privileges & acl::USAGE != 0 && catalog.acts_as(member, role)))
+    Ok((requested.options != 0 && catalog.roles().is_admin(member, role))
+        || (requested.privileges & MEMBER != 0 && catalog.is_member(member, role))
+        || (requested.privileges & acl::USAGE != 0 && catalog.acts_as(member, role)))
 }
 
 fn has_privilege(catalog: &CatalogSnapshot, word: &str, arguments: &[Datum]) -> SqlResult<Option<bool>> {
     let (role, rest) = arguments.split_at(arguments.len() - if word == "column" { 3 } else { 2 });
     let role = role_of(catalog, role.first())?;
     // FlareDB has no grants on tablespaces, parameters and foreign servers.
-    let Some(&(_, class)) = CLASSES.iter().find(|(known, _)| *known == word) else {
+    let Some(&(_, class)) = CLASSES.iter().find(|(candidate, _)| *candidate == word) else {
         return Ok(Some(catalog.roles().is_superuser(role)));
     };
     let found = object(catalog, class, &rest[0])?;
     let valid = if word.ends_with("column") { acl::OF_COLUMNS } else { all_privileges(class) };
-    let asked = asked(&rest[rest.len() - 1], |word| acl::named(word).filter(|privilege| privilege & !valid == 0))?;
+    let requested = asked(&rest[rest.len() - 1], |word| acl::named(word).filter(|privilege| privilege & !valid == 0))?;
     let Some(found) = found else {
         // Nothing can be granted on a TOAST table or on the index of a system table, so only the owner has privileges.
         let table = crate::table_of_internal_relation(catalog, number(&rest[0])).filter(|_| class == Class::Table);
@@ -103,7 +103,9 @@ fn has_privilege(catalog: &CatalogSnapshot, word: &str, arguments: &[Datum]) -> 
         // it.
         return Ok(Some(catalog.acts_as(role, catalog.protection(&found).owner)));
     }
-    let has = |held: HeldPrivileges| held.privileges & asked.privileges != 0 || held.options & asked.options != 0;
+    let has = |held_privileges: HeldPrivileges| {
+        held_privileges.privileges & requested.privileges != 0 || held_privileges.options & requested.options != 0
+    };
     let has_column = |number: u32| has(catalog.held_on_column(role, &found, number));
     Ok(match (word, &rest[1]) {
         ("sequence", _) if found.class != class => {
@@ -112,13 +114,14 @@ fn has_privilege(catalog: &CatalogSnapshot, word: &str, arguments: &[Datum]) -> 
         // The type is a relation's row type, which has no ACL. Everyone has USAGE on it, and only the owner has the
         // grant option.
         ("type", _) if found.class != class => {
-            Some(asked.privileges != 0 || catalog.acts_as(role, catalog.protection(&found).owner))
+            Some(requested.privileges != 0 || catalog.acts_as(role, catalog.protection(&found).owner))
         }
         ("any_column", _) => {
             Some(has(catalog.held(role, &found)) || catalog.protection(&found).columns.keys().copied().any(has_column))
         }
         ("column", Datum::Text(name)) => {
-            let column = catalog.columns_with_privileges(&found).into_iter().find(|(_, known)| known == name.as_str());
+            let column =
+                catalog.columns_with_privileges(&found).into_iter().find(|(_, candidate)| candidate == name.as_str());
             Some(has_column(column.ok_or_else(|| SqlError::undefined_column(name.as_str(), &found.name))?.0))
         }
         ("column", column) => {
@@ -126,7 +129,7 @@ fn has_privilege(catalog: &CatalogSnapshot, word: &str, arguments: &[Datum]) -> 
             // `information_schema` calls this function once for each column.
             let is_there = found.class != Class::Table
                 || column.as_i64() < Some(0)
-                || catalog.columns_of(&found).iter().any(|(known, _)| *known == number(column));
+                || catalog.columns_of(&found).iter().any(|(candidate, _)| *candidate == number(column));
             is_there.then(|| has_column(number(column)))
         }
         _ => Some(has(catalog.held(role, &found))),
@@ -139,9 +142,10 @@ fn object(catalog: &CatalogSnapshot, class: Class, argument: &Datum) -> SqlResul
         let oid = number(argument);
         let temporary = || oids::temporary_schemas(catalog).into_iter().find(|schema| oids::temporary(schema) == oid);
         return Ok(match class {
-            Class::Database => {
-                catalog.databases().map(|database| Securable::database(&database)).find(|known| known.oid == oid)
-            }
+            Class::Database => catalog
+                .databases()
+                .map(|database| Securable::database(&database))
+                .find(|candidate| candidate.oid == oid),
             Class::Schema => catalog.securable(oid).or_else(|| catalog.securable_schema(temporary()?).ok()),
             _ => catalog.securable(oid),
         });

@@ -54,15 +54,16 @@ pub fn fill(snapshot: &CatalogSnapshot, name: &str, table: &mut SystemTable) -> 
             row[acl] = shown(snapshot, protection.columns.get(&(row[number].as_i64()? as u32)));
         }
     }
-    let (_, owner, acl) = OWNED.iter().find(|(known, ..)| *known == name)?;
-    let (own, owner, acl) = (table.place("oid")?, table.place(owner)?, table.place(acl));
+    let (_, owner, acl) = OWNED.iter().find(|(candidate, ..)| *candidate == name)?;
+    let (oid_position, owner, acl) = (table.place("oid")?, table.place(owner)?, table.place(acl));
     let (element, forced) = (table.place("typelem"), table.place("relforcerowsecurity"));
     for row in table.rows_mut() {
-        let oid = row[own].as_oid()?;
+        let oid = row[oid_position].as_oid()?;
         let object = match scope {
-            SHARED => {
-                snapshot.databases().map(|database| Securable::database(&database)).find(|known| known.oid == oid)
-            }
+            SHARED => snapshot
+                .databases()
+                .map(|database| Securable::database(&database))
+                .find(|candidate| candidate.oid == oid),
             _ if oid < oids::of(0) && !snapshot.protections().contains_key(&(scope, oid)) => None,
             _ => snapshot.securable(oid),
         };

@@ -26,7 +26,8 @@ pub(super) async fn fetch(
     for gateway in client.ask_gateways(Body::ListJobs(ListJobsRequest {})).await? {
         for status in &gateway.jobs {
             let table = table_at(tables, &status.key);
-            let sees_errors = catalog.is_superuser() || table.is_some_and(|own| catalog.has_whole(own, acl::SELECT));
+            let sees_errors =
+                catalog.is_superuser() || table.is_some_and(|table| catalog.has_whole(table, acl::SELECT));
             job(rows, status, table, sees_errors);
         }
     }

@@ -48,11 +48,13 @@ fn waits<'a>(
         wait.blockers.extend(lock.waits_for.iter().filter_map(|ts| pids.get(ts)).filter(|other| *other != pid));
     }
     let modes = |used: &TableUse| Modes::from_bits(used.modes as u8);
-    for wanted in uses.iter().filter(|used| used.waits) {
-        let holders = uses.iter().filter(|used| !used.waits && used.table == wanted.table && used.pid != wanted.pid);
-        let wait = waits.entry(wanted.pid).or_default();
+    for waiting_use in uses.iter().filter(|used| used.waits) {
+        let holders =
+            uses.iter().filter(|used| !used.waits && used.table == waiting_use.table && used.pid != waiting_use.pid);
+        let wait = waits.entry(waiting_use.pid).or_default();
         wait.lock_type = "relation";
-        wait.blockers.extend(holders.filter(|held| modes(held).exclude_any(modes(wanted))).map(|held| held.pid));
+        wait.blockers
+            .extend(holders.filter(|holder| modes(holder).exclude_any(modes(waiting_use))).map(|holder| holder.pid));
     }
     waits
 }

@@ -104,12 +104,14 @@ fn advisory(rows: &mut SystemTable, lock: &RowLockStatus, locked: Name, owners: 
 
 /// Adds a row to `pg_locks` for each mode of a table lock that a session holds or waits for.
 pub(super) fn pg_table_lock(rows: &mut SystemTable, used: &TableUse, catalog: &CatalogSnapshot, owners: &Owners) {
-    let own = if catalog.object(used.table).is_some() { oids::view(used.table) } else { oids::of(used.table) };
+    let relation_oid = if catalog.object(used.table).is_some() { oids::view(used.table) } else { oids::of(used.table) };
     let stored = catalog.by_id(used.table).filter(|table| table.family.partitioned_by.is_none() && !used.waits);
     // A lock for reading or writing a table also protects the table's indexes.
     let relations = |mode: Mode| {
         let indexes = stored.into_iter().filter(move |_| !mode.is_strong()).flat_map(|table| oids::indexes(table));
-        Vec::from_iter(std::iter::once(own).chain(indexes.map(|(index, _)| index)).map(|relation| (mode, relation)))
+        Vec::from_iter(
+            std::iter::once(relation_oid).chain(indexes.map(|(index, _)| index)).map(|relation| (mode, relation)),
+        )
     };
     let transaction = if used.transaction == 0 { Datum::Null } else { text(name(used.transaction)) };
     for (mode, relation) in Modes::from_bits(used.modes as u8).iter().flat_map(relations) {
@@ -142,8 +144,9 @@ pub(super) fn pg_transaction_locks(
     let open = Vec::from_iter(sessions.iter().map(|(_, session)| session).filter(|session| session.transaction != 0));
     let assigned = |session: &SessionStatus| (1..u64::MAX).contains(&session.xid).then_some(session.xid as u32);
     let id_of = |transaction: u64| {
-        let own = open.iter().find(|session| session.transaction == transaction).and_then(|session| assigned(session));
-        text(own.unwrap_or_else(|| Xmin::hashed(transaction).number()).to_string())
+        let assigned_id =
+            open.iter().find(|session| session.transaction == transaction).and_then(|session| assigned(session));
+        text(assigned_id.unwrap_or_else(|| Xmin::hashed(transaction).number()).to_string())
     };
     let on_rows = || locks.iter().map(|(_, lock)| lock).filter(|lock| is_on_row(lock));
     let mut writers = BTreeSet::from_iter(on_rows().map(|lock| lock.owner));

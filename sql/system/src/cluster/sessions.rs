@@ -185,9 +185,9 @@ pub(super) fn transactions(
 ) {
     for (store, session) in sessions.iter().filter(|(_, session)| session.transaction != 0) {
         let count = |granted: bool| {
-            let own =
+            let is_own =
                 |lock: &&(StoreId, RowLockStatus)| lock.1.owner == session.transaction && lock.1.granted == granted;
-            number(locks.iter().filter(own).count() as u64)
+            number(locks.iter().filter(is_own).count() as u64)
         };
         rows.push(&[
             ("transaction", text(Timestamp(session.transaction).to_string())),

@@ -77,7 +77,7 @@ impl<'a> Overview<'a> {
         let subscriptions = Vec::from_iter(catalog.subscriptions());
         let origins = if subscriptions.is_empty() { Vec::new() } else { origin::all(txn).await? };
         let mut all = Vec::new();
-        for (object, own) in subscriptions {
+        for (object, subscription) in subscriptions {
             let (mut report, mut tables) = (state::report(txn, object.id).await?, state::tables(txn, object.id).await?);
             tables.retain(|state| catalog.by_id(state.table).is_some());
             let name = origin_name(object.id);
@@ -94,7 +94,7 @@ impl<'a> Overview<'a> {
                     Progress::default()
                 }
             };
-            all.push(Overview { object, is_enabled: own.enabled, report, progress, tables });
+            all.push(Overview { object, is_enabled: subscription.enabled, report, progress, tables });
         }
         Ok(all)
     }
@@ -144,23 +144,23 @@ pub async fn rows(name: &str, databases: &[Arc<CatalogSnapshot>], txn: &Txn) -> 
         "pg_replication_origin_status" => return origin_status(txn).await,
         "pg_subscription" => {
             for catalog in databases {
-                rows.extend(crate::table(catalog, PG_CATALOG, name)?.map_or(Vec::new(), |own| own.rows().to_vec()));
+                rows.extend(crate::table(catalog, PG_CATALOG, name)?.map_or(Vec::new(), |table| table.rows().to_vec()));
             }
         }
         "pg_subscription_rel" => {
             if let Some(catalog) = databases.first() {
-                Overview::all(txn, catalog).await?.iter().for_each(|own| tables(&mut rows, own));
+                Overview::all(txn, catalog).await?.iter().for_each(|overview| tables(&mut rows, overview));
             }
         }
         _ => {
             let newest = txn.client().begin().await?;
             for catalog in databases {
-                for own in Overview::all(&newest, catalog).await? {
+                for overview in Overview::all(&newest, catalog).await? {
                     if name == "pg_stat_subscription" {
-                        let pid = own.pid(txn.client()).await?;
-                        workers(&mut rows, &own, pid);
+                        let pid = overview.pid(txn.client()).await?;
+                        workers(&mut rows, &overview, pid);
                     } else {
-                        error_counts(&mut rows, &own);
+                        error_counts(&mut rows, &overview);
                     }
                 }
             }
@@ -185,8 +185,8 @@ pub async fn origin_status(txn: &Txn) -> SqlResult<SystemTable> {
     Ok(rows)
 }
 
-fn tables(rows: &mut SystemTable, own: &Overview<'_>) {
-    for state in &own.tables {
+fn tables(rows: &mut SystemTable, overview: &Overview<'_>) {
+    for state in &overview.tables {
         let letter = match state.phase() {
             TablePhase::Waiting => "i",
             TablePhase::Copying => "d",
@@ -194,7 +194,7 @@ fn tables(rows: &mut SystemTable, own: &Overview<'_>) {
             TablePhase::Ready => "r",
         };
         rows.push(&[
-            ("srsubid", oid(oids::view(own.object.id))),
+            ("srsubid", oid(oids::view(overview.object.id))),
             ("srrelid", oid(oids::of(state.table))),
             ("srsubstate", text(letter)),
             ("srsublsn", lsn(state.copied_lsn)),
@@ -203,12 +203,14 @@ fn tables(rows: &mut SystemTable, own: &Overview<'_>) {
 }
 
 /// Adds a subscription's row of `pg_stat_subscription`, and another one for the table that its worker is copying.
-fn workers(rows: &mut SystemTable, own: &Overview<'_>, pid: Option<u32>) {
-    let (activity, names) =
-        (&own.report.activity, [("subid", oid(oids::view(own.object.id))), ("subname", text(&own.object.name))]);
+fn workers(rows: &mut SystemTable, overview: &Overview<'_>, pid: Option<u32>) {
+    let (activity, names) = (
+        &overview.report.activity,
+        [("subid", oid(oids::view(overview.object.id))), ("subname", text(&overview.object.name))],
+    );
     rows.push(&names);
     let Some(pid) = pid.map(|pid| Datum::Int4(pid.cast_signed())) else { return };
-    let position = lsn(if activity.sent_us == 0 { 0 } else { activity.position.max(own.progress.remote_lsn) });
+    let position = lsn(if activity.sent_us == 0 { 0 } else { activity.position.max(overview.progress.remote_lsn) });
     rows.amend(&[
         ("pid", pid.clone()),
         ("received_lsn", position.clone()),
@@ -223,39 +225,39 @@ fn workers(rows: &mut SystemTable, own: &Overview<'_>, pid: Option<u32>) {
     }
 }
 
-fn error_counts(rows: &mut SystemTable, own: &Overview<'_>) {
+fn error_counts(rows: &mut SystemTable, overview: &Overview<'_>) {
     rows.push(&[
-        ("subid", oid(oids::view(own.object.id))),
-        ("subname", text(&own.object.name)),
-        ("apply_error_count", int8(own.report.apply_errors.cast_signed())),
-        ("sync_error_count", int8(own.report.copy_errors.cast_signed())),
-        ("stats_reset", time(own.report.reset_us)),
+        ("subid", oid(oids::view(overview.object.id))),
+        ("subname", text(&overview.object.name)),
+        ("apply_error_count", int8(overview.report.apply_errors.cast_signed())),
+        ("sync_error_count", int8(overview.report.copy_errors.cast_signed())),
+        ("stats_reset", time(overview.report.reset_us)),
     ]);
 }
 
 /// Fills `flaredb.subscriptions`. An error's texts may hold rows, so only the subscription's owner sees them.
 pub(crate) async fn subscriptions(rows: &mut SystemTable, client: &Client, catalog: &CatalogSnapshot) -> SqlResult<()> {
     let txn = client.begin().await?;
-    for own in Overview::all(&txn, catalog).await? {
-        let pid = own.pid(client).await?;
+    for overview in Overview::all(&txn, catalog).await? {
+        let pid = overview.pid(client).await?;
         rows.push(&[
-            ("name", text(&own.object.name)),
-            ("state", text(own.state(pid.is_some()))),
+            ("name", text(&overview.object.name)),
+            ("state", text(overview.state(pid.is_some()))),
             ("pid", pid.map_or(Datum::Null, |pid| Datum::Int4(pid.cast_signed()))),
-            ("tables", int8(own.tables.len() as i64)),
-            ("tables_copying", int8(own.tables_copying() as i64)),
-            ("applied_lsn", lsn(own.report.activity.position.max(own.progress.remote_lsn))),
-            ("lag_ms", own.lag(&txn).map_or(Datum::Null, |lag| int8(lag.as_millis() as i64))),
-            ("missing_rows", int8(own.report.missing_rows.cast_signed())),
+            ("tables", int8(overview.tables.len() as i64)),
+            ("tables_copying", int8(overview.tables_copying() as i64)),
+            ("applied_lsn", lsn(overview.report.activity.position.max(overview.progress.remote_lsn))),
+            ("lag_ms", overview.lag(&txn).map_or(Datum::Null, |lag| int8(lag.as_millis() as i64))),
+            ("missing_rows", int8(overview.report.missing_rows.cast_signed())),
         ]);
-        let Some(failure) = &own.report.failure else { continue };
-        let may_read = catalog.acts_as(catalog.user(), catalog.subscription_owner(own.object));
-        let shown = |value: &str| optional(if may_read { value } else { "<insufficient privilege>" });
+        let Some(failure) = &overview.report.failure else { continue };
+        let may_read = catalog.acts_as(catalog.user(), catalog.subscription_owner(overview.object));
+        let if_readable = |value: &str| optional(if may_read { value } else { "<insufficient privilege>" });
         rows.amend(&[
             ("error_code", text(&failure.sqlstate)),
-            ("error", shown(&failure.message)),
-            ("error_detail", shown(&failure.detail)),
-            ("error_context", shown(&failure.context)),
+            ("error", if_readable(&failure.message)),
+            ("error_detail", if_readable(&failure.detail)),
+            ("error_context", if_readable(&failure.context)),
             ("error_lsn", lsn(failure.lsn)),
             ("error_time", time(failure.time_us)),
         ]);
@@ -267,13 +269,13 @@ pub(crate) async fn subscriptions(rows: &mut SystemTable, client: &Client, catal
 pub(crate) async fn status(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<Vec<SubscriptionStatus>> {
     let txn = client.begin().await?;
     let all = Overview::all(&txn, catalog).await?;
-    let status = |own: &Overview<'_>| SubscriptionStatus {
-        name: own.object.name.clone(),
+    let status = |overview: &Overview<'_>| SubscriptionStatus {
+        name: overview.object.name.clone(),
         database: catalog.own_database().name,
-        enabled: own.is_enabled,
-        tables_copying: own.tables_copying() as u32,
-        lag: own.lag(&txn),
-        error: own.report.failure.as_ref().map(|failure| match failure.detail.as_str() {
+        enabled: overview.is_enabled,
+        tables_copying: overview.tables_copying() as u32,
+        lag: overview.lag(&txn),
+        error: overview.report.failure.as_ref().map(|failure| match failure.detail.as_str() {
             "" => failure.message.clone(),
             detail => format!("{}: {detail}", failure.message),
         }),

@@ -179,7 +179,12 @@ impl NameReader<'_> {
 
     fn column_default(&self, row: &Row) -> Found {
         let column = self.column(row.oid("adrelid"), row.number("adnum"))?;
-        Ok(column.map(|own| ObjectIdentity { text: format!("for {}", own.text), schema: None, name: None, ..own }))
+        Ok(column.map(|column| ObjectIdentity {
+            text: format!("for {}", column.text),
+            schema: None,
+            name: None,
+            ..column
+        }))
     }
 
     /// Returns the identity of a relation's constraint, rule, trigger or policy.
@@ -197,7 +202,8 @@ impl NameReader<'_> {
     fn data_type(&self, oid: u32) -> Found {
         let Some(row) = Row::by_oid(self.0, "pg_type", oid)? else { return Ok(None) };
         let Some(mut found) = self.named(&row, "typname", "typnamespace")? else { return Ok(None) };
-        let element = Row::by_oid(self.0, "pg_type", row.oid("typelem"))?.filter(|own| own.oid("typarray") == oid);
+        let element =
+            Row::by_oid(self.0, "pg_type", row.oid("typelem"))?.filter(|candidate| candidate.oid("typarray") == oid);
         if let Some(element) = element {
             found.text = format!("{}[]", self.type_text(element.oid("oid"))?);
         } else if STANDARD_TYPES.contains(&oid) {
@@ -276,7 +282,8 @@ impl NameReader<'_> {
             found.text = format!("{} in schema {}", found.text, quoted(&schema));
             found.names.push(schema);
         }
-        let objects = DEFAULT_ACL_KINDS.iter().find(|(known, _)| *known == letter).map_or("", |(_, objects)| objects);
+        let objects =
+            DEFAULT_ACL_KINDS.iter().find(|(candidate, _)| *candidate == letter).map_or("", |(_, objects)| objects);
         let (text, arguments) = (format!("{} on {objects}", found.text), vec![char::from(letter).to_string()]);
         Ok(Some(ObjectIdentity { text, arguments, ..found }))
     }

@@ -44,12 +44,13 @@ const UNSUPPORTED_KINDS: &str = "composite type, composite type column, index co
 
 /// Fails with 22023 unless `pg_get_object_address` takes this kind of object.
 pub(super) fn check_kind(kind: &str) -> SqlResult<()> {
-    let known = NAMED_KINDS.iter().map(|own| own.noun).chain(RELATION_KINDS.map(|(noun, _)| noun));
-    if known.chain(OTHER_KINDS.split(", ")).any(|known| known == kind) {
+    let kinds = NAMED_KINDS.iter().map(|named_kind| named_kind.noun).chain(RELATION_KINDS.map(|(noun, _)| noun));
+    if kinds.chain(OTHER_KINDS.split(", ")).any(|candidate| candidate == kind) {
         return Ok(());
     }
-    let why = if UNSUPPORTED_KINDS.split(", ").any(|known| known == kind) { "unsupported" } else { "unrecognized" };
-    Err(invalid(format!("{why} object type \"{kind}\"")))
+    let reason =
+        if UNSUPPORTED_KINDS.split(", ").any(|candidate| candidate == kind) { "unsupported" } else { "unrecognized" };
+    Err(invalid(format!("{reason} object type \"{kind}\"")))
 }
 
 /// Fails with 22023 if a reference has too few or too many names or arguments for its kind.
@@ -60,7 +61,7 @@ pub(super) fn check_lengths(reference: &ObjectReference) -> SqlResult<()> {
     let is_member = kind.ends_with("of access method");
     let has_one_name = is_typed
         || matches!(kind, "user mapping" | "publication namespace")
-        || NAMED_KINDS.iter().any(|known| known.noun == kind && known.schema_column.is_empty());
+        || NAMED_KINDS.iter().any(|named_kind| named_kind.noun == kind && named_kind.schema_column.is_empty());
     let least_names = if is_member { 3 } else { 1 + usize::from(matches!(kind, "operator class" | "operator family")) };
     let wanted_arguments = match kind {
         "cast" | "default acl" | "domain constraint" | "transform" | "user mapping" => 1,
@@ -83,7 +84,7 @@ pub fn resolve(catalog: &Arc<CatalogSnapshot>, reference: &ObjectReference) -> S
     let (lookup, kind, names) = (NameResolver(catalog), reference.kind.as_str(), &reference.names[..]);
     let arguments = reference.arguments.as_deref().unwrap_or_default();
     let [first, argument] = [names, arguments].map(|list| list.first().map_or("", String::as_str));
-    if let Some(kind) = NAMED_KINDS.iter().find(|known| known.noun == kind) {
+    if let Some(kind) = NAMED_KINDS.iter().find(|named_kind| named_kind.noun == kind) {
         return lookup.named(kind, names);
     }
     match kind {
@@ -110,17 +111,17 @@ pub fn resolve(catalog: &Arc<CatalogSnapshot>, reference: &ObjectReference) -> S
             Ok(Address::new(PG_LARGEOBJECT, oid.as_oid().unwrap_or(0)))
         }
         "transform" => {
-            let shown = lookup.shown_type(lookup.data_type(first)?);
+            let type_name = lookup.shown_type(lookup.data_type(first)?);
             lookup.by_name("language", argument)?;
-            Err(missing(format!("transform for type {shown} language \"{argument}\"")))
+            Err(missing(format!("transform for type {type_name} language \"{argument}\"")))
         }
         "user mapping" => Err(missing(format!("user mapping for user \"{first}\" on server \"{argument}\""))),
         _ => lookup.relation_of_kind(kind, names),
     }
 }
 
-fn missing(what: String) -> SqlError {
-    SqlError::new(SqlState::UNDEFINED_OBJECT, what + " does not exist")
+fn missing(description: String) -> SqlError {
+    SqlError::new(SqlState::UNDEFINED_OBJECT, description + " does not exist")
 }
 
 /// Resolves names under a session's search path.
@@ -145,8 +146,8 @@ impl NameResolver<'_> {
                 Ok((schemas.iter().map(|schema| oids::schema_of(catalog, schema)).collect(), name.as_str()))
             }
             [database, _, _] if *database != catalog.own_database().name => {
-                let shown = if is_relation { format!("\"{whole}\"") } else { whole };
-                let message = format!("cross-database references are not implemented: {shown}");
+                let display_name = if is_relation { format!("\"{whole}\"") } else { whole };
+                let message = format!("cross-database references are not implemented: {display_name}");
                 Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message))
             }
             [schema, name] | [_, schema, name] => {
@@ -210,18 +211,18 @@ impl NameResolver<'_> {
         let Some((name, table)) = names.split_last().filter(|(_, table)| !table.is_empty()) else {
             return Err(SqlError::syntax("column name must be qualified"));
         };
-        let (relation, shown) = (self.relation(table)?.oid("oid"), table.join("."));
+        let (relation, text) = (self.relation(table)?.oid("oid"), table.join("."));
         let columns = self.rows("pg_attribute", "attrelid", relation)?;
         let number = columns.iter().find(|row| row.text("attname") == name).map(|row| row.number("attnum"));
         let (found, what) = match kind {
             "default value" => {
                 let defaults = self.rows("pg_attrdef", "adrelid", relation)?;
-                let own = defaults.iter().find(|row| Some(row.number("adnum")) == number);
-                (own.map(|row| Address::new(PG_ATTRDEF, row.oid("oid"))), "default value for column")
+                let default = defaults.iter().find(|row| Some(row.number("adnum")) == number);
+                (default.map(|row| Address::new(PG_ATTRDEF, row.oid("oid"))), "default value for column")
             }
             _ => (number.map(|number| Address { column: number as u32, ..Address::relation(relation) }), "column"),
         };
-        let message = format!("{what} \"{name}\" of relation \"{shown}\" does not exist");
+        let message = format!("{what} \"{name}\" of relation \"{text}\" does not exist");
         found.ok_or_else(|| SqlError::new(SqlState::UNDEFINED_COLUMN, message))
     }
 
@@ -263,18 +264,18 @@ impl NameResolver<'_> {
         let candidates = self.visible("pg_proc", ["proname", "pronamespace"], names)?;
         let found = candidates.iter().find(|row| types.as_ref().is_none_or(|types| row.oids("proargtypes") == *types));
         let list = Vec::from_iter(types.iter().flatten().map(|oid| self.shown_type(*oid))).join(", ");
-        let shown = format!(
+        let text = format!(
             "{}({})",
             names.join("."),
             if list.is_empty() && kind == "aggregate" { "*" } else { list.as_str() }
         );
         let Some(found) = found else {
-            return Err(SqlError::new(SqlState::UNDEFINED_FUNCTION, format!("{kind} {shown} does not exist")));
+            return Err(SqlError::new(SqlState::UNDEFINED_FUNCTION, format!("{kind} {text} does not exist")));
         };
         let message = match (kind, found.letter("prokind")) {
-            ("function", b'p') => format!("{shown} is not a function"),
-            ("procedure", letter) if letter != b'p' => format!("{shown} is not a procedure"),
-            ("aggregate", letter) if letter != b'a' => format!("function {shown} is not an aggregate"),
+            ("function", b'p') => format!("{text} is not a function"),
+            ("procedure", letter) if letter != b'p' => format!("{text} is not a procedure"),
+            ("aggregate", letter) if letter != b'a' => format!("function {text} is not an aggregate"),
             _ => return Ok(Address::new(PG_PROC, found.oid("oid"))),
         };
         Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message))
@@ -329,11 +330,11 @@ impl NameResolver<'_> {
     ) -> SqlResult<Address> {
         let (number, names) = names.split_last().ok_or_else(|| invalid("name list length must be at least 3"))?;
         let family = self.of_method("operator family", "pg_opfamily", "opf", names)?.oid;
-        let (number, wanted, table) =
+        let (number, operand_types, table) =
             (number.parse::<i64>().unwrap_or(0), self.data_types(types)?, format!("pg_{prefix}"));
         let is_it = |row: &Row| {
-            let own = ["lefttype", "righttype"].map(|column| row.oid(&format!("{prefix}{column}")));
-            row.number(numbers) == number && wanted == own
+            let row_types = ["lefttype", "righttype"].map(|column| row.oid(&format!("{prefix}{column}")));
+            row.number(numbers) == number && operand_types == row_types
         };
         let found = self.rows(&table, &format!("{prefix}family"), family)?.into_iter().find(is_it);
         found.map(|row| Address::new(class_of(&table), row.oid("oid"))).ok_or_else(|| {
@@ -345,14 +346,16 @@ impl NameResolver<'_> {
     /// Resolves default privileges. `names` are the role and, optionally, the schema.
     fn default_acl(&self, names: &[String], objects: &str) -> SqlResult<Address> {
         let written = objects.chars().next().unwrap_or_default();
-        let Some((letter, objects)) = DEFAULT_ACL_KINDS.into_iter().find(|(known, _)| char::from(*known) == written)
+        let Some((letter, objects)) =
+            DEFAULT_ACL_KINDS.into_iter().find(|(candidate, _)| char::from(*candidate) == written)
         else {
             return Err(invalid(format!("unrecognized default ACL object type \"{written}\""))
                 .with_hint("Valid object types are \"r\", \"S\", \"f\", \"T\", \"n\"."));
         };
         let (role, schema) = (names.first().map_or("", String::as_str), names.get(1));
         let namespace = schema.map_or(0, |name| oids::schema_of(self.0, name));
-        let rows = self.rows("pg_default_acl", "defaclrole", self.0.roles().named(role).map_or(0, |own| own.oid))?;
+        let rows =
+            self.rows("pg_default_acl", "defaclrole", self.0.roles().named(role).map_or(0, |role_row| role_row.oid))?;
         let found =
             rows.iter().find(|row| (row.oid("defaclnamespace"), row.letter("defaclobjtype")) == (namespace, letter));
         found.map(|row| Address::new(PG_DEFAULT_ACL, row.oid("oid"))).ok_or_else(|| {

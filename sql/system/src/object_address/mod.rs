@@ -151,7 +151,7 @@ pub fn reference_in(arguments: &[Value]) -> SqlResult<ObjectReference> {
 pub fn identity_values((kind, found): (String, Option<ObjectIdentity>)) -> Vec<Value> {
     let Some(found) = found else { return vec![Value::Text(kind), Value::Null, Value::Null, Value::Null] };
     let [schema, name] =
-        [found.schema, found.name].map(|name| name.map_or(Value::Null, |own| Value::Text(quoted(&own))));
+        [found.schema, found.name].map(|name| name.map_or(Value::Null, |name| Value::Text(quoted(&name))));
     vec![Value::Text(kind), schema, name, Value::Text(found.text)]
 }
 

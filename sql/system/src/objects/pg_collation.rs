@@ -16,29 +16,33 @@ use pg::{
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_collation");
     push(&mut rows, (oids::DEFAULT_COLLATION, "default", oids::PG_CATALOG_NAMESPACE), None);
-    for own in predefined() {
-        push(&mut rows, (own.oid, &own.name, oids::PG_CATALOG_NAMESPACE), Some(&own.definition));
+    for builtin in predefined() {
+        push(&mut rows, (builtin.oid, &builtin.name, oids::PG_CATALOG_NAMESPACE), Some(&builtin.definition));
     }
     for object in snapshot.of_kind(ObjectKind::Collation) {
-        let (names, own) = (analyzer_catalog::about(object.id, snapshot)?, oids::view(object.id));
+        let (names, collation_oid) = (analyzer_catalog::about(object.id, snapshot)?, oids::view(object.id));
         push(
             &mut rows,
-            (own, &object.name, oids::schema_of(snapshot, &object.schema)),
-            names.collation_definition(own),
+            (collation_oid, &object.name, oids::schema_of(snapshot, &object.schema)),
+            names.collation_definition(collation_oid),
         );
     }
     Ok(rows)
 }
 
 /// Adds the row of a collation, given its oid, its name and its schema's oid. Only "default" has no definition.
-fn push(rows: &mut SystemTable, (own, name, schema): (u32, &str, u32), definition: Option<&CollationDefinition>) {
+fn push(
+    rows: &mut SystemTable,
+    (collation_oid, name, schema): (u32, &str, u32),
+    definition: Option<&CollationDefinition>,
+) {
     rows.push(&[
-        ("oid", oid(own)),
+        ("oid", oid(collation_oid)),
         ("collname", text(name)),
         ("collnamespace", oid(schema)),
         ("collowner", oid(oids::OWNER)),
         ("collprovider", text("d")),
-        ("collisdeterministic", truth(definition.is_none_or(|own| own.is_deterministic))),
+        ("collisdeterministic", truth(definition.is_none_or(|definition| definition.is_deterministic))),
         ("collencoding", int4(-1)),
     ]);
     let Some(definition) = definition else { return };
@@ -49,7 +53,9 @@ fn push(rows: &mut SystemTable, (own, name, schema): (u32, &str, u32), definitio
             rows.amend(&[("collprovider", text("c")), ("collcollate", locale()), ("collctype", locale())])
         }
     }
-    if definition.provider == LocaleProvider::Libc && ![oids::C_COLLATION, oids::POSIX_COLLATION].contains(&own) {
+    if definition.provider == LocaleProvider::Libc
+        && ![oids::C_COLLATION, oids::POSIX_COLLATION].contains(&collation_oid)
+    {
         rows.amend(&[("collencoding", int4(crate::functions::UTF8_ENCODING as i32))]);
     }
     rows.amend(&[("collversion", version(!definition.is_bytewise()))]);
@@ -62,7 +68,7 @@ pub(crate) fn version(has_collator: bool) -> Datum {
 
 /// Returns the version of the locale of the database with this id.
 pub(crate) fn database_version(snapshot: &CatalogSnapshot, database: u32) -> Datum {
-    version(snapshot.database_locale(database).collation().is_ok_and(|own| own.collator.is_some()))
+    version(snapshot.database_locale(database).collation().is_ok_and(|collation| collation.collator.is_some()))
 }
 
 /// Implements `pg_collation_actual_version`. Fails with 42704 for an unknown oid.

@@ -21,7 +21,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         ("extversion", text("1.0")),
     ]);
     for extension in snapshot.of_kind(pg::ObjectKind::Extension) {
-        let version = pg::extensions::named(&extension.name).map_or("", |known| known.version);
+        let version = pg::extensions::named(&extension.name).map_or("", |available| available.version);
         rows.push(&[
             ("oid", oid(oids::view(extension.id))),
             ("extname", text(extension.name.as_str())),

@@ -62,11 +62,13 @@ pub fn tables(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_publication_tables");
     for publication in snapshot.of_kind(ObjectKind::Publication) {
         for (table, listed) in snapshot.published_tables(publication) {
-            let is_listed = |id: u32| listed.is_none_or(|own| own.columns.is_empty() || own.columns.contains(&id));
-            let names =
-                Vec::from_iter(table.visible().filter(|(_, own)| is_listed(own.id)).map(|(_, own)| own.name.clone()));
+            let is_listed =
+                |id: u32| listed.is_none_or(|listed| listed.columns.is_empty() || listed.columns.contains(&id));
+            let names = Vec::from_iter(
+                table.visible().filter(|(_, column)| is_listed(column.id)).map(|(_, column)| column.name.clone()),
+            );
             let columns = if names.is_empty() { Value::Null } else { privileges::array(names.into_iter()) };
-            let filter = shown_filter(snapshot, table, listed)?.map_or(Value::Null, |shown| Value::Text(shown.plain));
+            let filter = shown_filter(snapshot, table, listed)?.map_or(Value::Null, |filter| Value::Text(filter.plain));
             let names = [&publication.name, &table.schema, &table.name].map(|name| Value::Text(name.clone()));
             rows.extend(vec![names.into_iter().chain([columns, filter]).collect()]);
         }
@@ -85,7 +87,7 @@ pub fn tables_of(snapshot: &CatalogSnapshot, name: &str) -> SqlResult<pg::Rows> 
 
 /// Returns the column list as an `int2vector`, or NULL.
 fn column_numbers(listed: Option<&PublishedTable>) -> Value {
-    let Some(listed) = listed.filter(|own| !own.columns.is_empty()) else { return Value::Null };
+    let Some(listed) = listed.filter(|listed| !listed.columns.is_empty()) else { return Value::Null };
     let numbers = listed.columns.iter().map(|id| Some(Value::Int2(*id as i16))).collect();
     Value::Array(Box::new(pg::Array::vector(numbers)))
 }
@@ -95,7 +97,7 @@ fn shown_filter(
     table: &TableDescriptor,
     listed: Option<&PublishedTable>,
 ) -> SqlResult<Option<ShownExpression>> {
-    let Some(filter) = listed.and_then(|own| own.filter.as_ref()) else { return Ok(None) };
+    let Some(filter) = listed.and_then(|listed| listed.filter.as_ref()) else { return Ok(None) };
     Ok(Some(analyzer_catalog::of_table(table, snapshot)?.shown_check(table.id, filter, &[])?))
 }
 
@@ -105,6 +107,6 @@ fn filter_value(
     table: &TableDescriptor,
     listed: Option<&PublishedTable>,
 ) -> SqlResult<Value> {
-    let shown = shown_filter(snapshot, table, listed)?;
-    Ok(shown.map_or(Value::Null, |shown| Value::Text(format!("{}{FORMS}{}", shown.plain, shown.pretty))))
+    let filter = shown_filter(snapshot, table, listed)?;
+    Ok(filter.map_or(Value::Null, |deparsed| Value::Text(format!("{}{FORMS}{}", deparsed.plain, deparsed.pretty))))
 }

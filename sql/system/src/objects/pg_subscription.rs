@@ -15,24 +15,24 @@ use crate::access::privileges;
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_subscription");
     let mut model = vec![Value::Null; rows.columns().len()];
-    for (object, own) in snapshot.subscriptions() {
+    for (object, subscription) in snapshot.subscriptions() {
         if let Some(at) = rows.place("subpublications") {
-            model[at] = privileges::array(own.publications.iter().cloned());
+            model[at] = privileges::array(subscription.publications.iter().cloned());
         }
         let columns = [
             ("oid", oid(oids::view(object.id))),
             ("subdbid", oid(snapshot.own_database().oid)),
-            ("subskiplsn", text(format!("{:X}/{:X}", own.skip_lsn >> 32, own.skip_lsn as u32))),
+            ("subskiplsn", text(format!("{:X}/{:X}", subscription.skip_lsn >> 32, subscription.skip_lsn as u32))),
             ("subname", text(&object.name)),
             ("subowner", oid(snapshot.subscription_owner(object))),
-            ("subenabled", truth(own.enabled)),
-            ("subbinary", truth(own.binary)),
-            ("substream", truth(own.streaming)),
+            ("subenabled", truth(subscription.enabled)),
+            ("subbinary", truth(subscription.binary)),
+            ("substream", truth(subscription.streaming)),
             ("subtwophasestate", text("d")),
-            ("subdisableonerr", truth(own.disable_on_error)),
-            ("subconninfo", text(&own.connection)),
-            ("subslotname", own.slot_name.as_ref().map_or(Datum::Null, text)),
-            ("subsynccommit", text(&own.synchronous_commit)),
+            ("subdisableonerr", truth(subscription.disable_on_error)),
+            ("subconninfo", text(&subscription.connection)),
+            ("subslotname", subscription.slot_name.as_ref().map_or(Datum::Null, text)),
+            ("subsynccommit", text(&subscription.synchronous_commit)),
         ];
         rows.push_like(&model, &columns);
     }

@@ -62,10 +62,14 @@ static SYSTEM_TYPES: LazyLock<Vec<SystemType>> = LazyLock::new(|| {
 
 /// Returns the name of the row type of a system relation, of a standard domain, or of an array of either.
 pub fn system_type_name(oid: u32) -> Option<String> {
-    let listed = SYSTEM_TYPES.iter().find(|own| own.oid == oid || own.array == oid);
-    let (schema, name, is_array) = listed.map(|own| (own.schema, own.name, own.array == oid)).or_else(|| {
-        pg::relations::all().iter().find(|own| row_type(own) == oid).map(|own| (own.schema, own.name, false))
-    })?;
+    let listed = SYSTEM_TYPES.iter().find(|system_type| system_type.oid == oid || system_type.array == oid);
+    let (schema, name, is_array) =
+        listed.map(|system_type| (system_type.schema, system_type.name, system_type.array == oid)).or_else(|| {
+            pg::relations::all()
+                .iter()
+                .find(|relation| row_type(relation) == oid)
+                .map(|relation| (relation.schema, relation.name, false))
+        })?;
     let name = if schema == PG_CATALOG { name.to_owned() } else { format!("{schema}.{name}") };
     Some(if is_array { name + "[]" } else { name })
 }
@@ -83,19 +87,19 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     for kind in [ObjectKind::Type, ObjectKind::View] {
         groups.extend(analyzer_catalog::groups(snapshot.of_kind(kind).map(|object| object.id), snapshot)?);
     }
-    let mut made = builtin::rows_of(&groups, &rows, "pg_type")?;
-    let [shown, stored] = ["typdefault", "typdefaultbin"].map(|column| rows.place(column).unwrap_or(0));
+    let mut type_rows = builtin::rows_of(&groups, &rows, "pg_type")?;
+    let [text_position, stored] = ["typdefault", "typdefaultbin"].map(|column| rows.place(column).unwrap_or(0));
     let schemas = snapshot.searched().lookup_order();
     // A domain's default depends on the search path, so the cached rows of its group cannot have it.
-    for row in made.iter_mut().filter(|row| row[stored] != Value::Null) {
+    for row in type_rows.iter_mut().filter(|row| row[stored] != Value::Null) {
         let oid = row[0].as_oid().unwrap_or(0);
         let group = groups.iter().find(|group| pg::oids::object_of(oid).is_some_and(|id| group.ids.contains(&id)));
         let default = group.map(|group| group.kept.names.shown_domain_default(oid, &schemas)).transpose()?;
         if let Some(pg::ShownExpression { plain, pretty }) = default.flatten() {
-            (row[stored], row[shown]) = (Value::Text(format!("{plain}{FORMS}{pretty}")), Value::Text(plain));
+            (row[stored], row[text_position]) = (Value::Text(format!("{plain}{FORMS}{pretty}")), Value::Text(plain));
         }
     }
-    rows.extend(made);
+    rows.extend(type_rows);
     Ok(rows)
 }
 
@@ -105,24 +109,26 @@ fn own_rows(table: &SystemTable) -> SqlResult<pg::Rows> {
     let [name, namespace, relation, element, array] =
         ["typname", "typnamespace", "typrelid", "typelem", "typarray"].map(|column| table.place(column).unwrap_or(0));
     let (mut rows, number) = (builtin::own_rows(table, "pg_type")?, |value: &Value| value.as_oid().unwrap_or(0));
-    let kept = BTreeSet::from_iter(pg::relations::all().iter().map(row_type));
+    let row_types = BTreeSet::from_iter(pg::relations::all().iter().map(row_type));
     let later = rows.iter().filter(|row| number(&row[relation]) != 0).map(|row| number(&row[0]));
-    let later = BTreeSet::from_iter(later.filter(|oid| !kept.contains(oid)));
+    let later = BTreeSet::from_iter(later.filter(|oid| !row_types.contains(oid)));
     rows.retain(|row| !later.contains(&number(&row[0])) && !later.contains(&number(&row[element])));
     let model = |rows: &pg::Rows, oid: u32| rows.iter().find(|row| number(&row[0]) == oid).cloned();
-    for own in SYSTEM_TYPES.iter() {
-        let element_model = model(&rows, own.base.map_or(CLASS_ROW, |(base, _)| base));
+    for system_type in SYSTEM_TYPES.iter() {
+        let element_model = model(&rows, system_type.base.map_or(CLASS_ROW, |(base, _)| base));
         let array_model = element_model.as_ref().and_then(|row| model(&rows, number(&row[array])));
         let Some((mut row, mut of_rows)) = element_model.zip(array_model) else { continue };
-        let schema = oids::namespace(own.schema).unwrap_or(0);
-        (row[name], of_rows[name]) = (Value::text(own.name), Value::Text(format!("_{}", own.name)));
-        for (at, oid) in [(0, own.oid), (namespace, schema), (relation, own.relation), (array, own.array)] {
+        let schema = oids::namespace(system_type.schema).unwrap_or(0);
+        (row[name], of_rows[name]) = (Value::text(system_type.name), Value::Text(format!("_{}", system_type.name)));
+        for (at, oid) in
+            [(0, system_type.oid), (namespace, schema), (relation, system_type.relation), (array, system_type.array)]
+        {
             row[at] = Value::Oid(oid);
         }
-        for (at, oid) in [(0, own.array), (namespace, schema), (element, own.oid)] {
+        for (at, oid) in [(0, system_type.array), (namespace, schema), (element, system_type.oid)] {
             of_rows[at] = Value::Oid(oid);
         }
-        if let Some(base) = own.base {
+        if let Some(base) = system_type.base {
             make_domain(table, [&mut row, &mut of_rows], base);
         }
         rows.extend([row, of_rows]);
@@ -139,14 +145,14 @@ fn make_domain(table: &SystemTable, [row, of_rows]: [&mut Vec<Value>; 2], (base,
     for (column, oid) in [("typmodin", 0), ("typmodout", 0), ("typcollation", collation)] {
         (row[place(column)], of_rows[place(column)]) = (Value::Oid(oid), Value::Oid(oid));
     }
-    let own = [
+    let overrides = [
         ("typinput", DOMAIN_IN),
         ("typreceive", DOMAIN_RECEIVE),
         ("typbasetype", base),
         ("typelem", 0),
         ("typsubscript", 0),
     ];
-    own.into_iter().for_each(|(column, oid)| row[place(column)] = Value::Oid(oid));
+    overrides.into_iter().for_each(|(column, oid)| row[place(column)] = Value::Oid(oid));
     row[place("typtype")] = Value::Char(b'd');
     row[place("typispreferred")] = Value::Bool(false);
     row[place("typtypmod")] = Value::Int4(type_mod);

@@ -11,12 +11,12 @@ use pg::{
 fn members(snapshot: &CatalogSnapshot) -> SqlResult<(Vec<TypeOperator>, Vec<TypeCast>)> {
     let (mut operators, mut casts) = (Vec::new(), Vec::new());
     for extension in snapshot.of_kind(ObjectKind::Extension) {
-        let own = |kind| snapshot.of_kind(kind).filter(|object| object.extension == Some(extension.id));
-        if own(ObjectKind::Type).next().is_none() {
+        let members_of_kind = |kind| snapshot.of_kind(kind).filter(|object| object.extension == Some(extension.id));
+        if members_of_kind(ObjectKind::Type).next().is_none() {
             continue;
         }
-        let functions = own(ObjectKind::Function).filter(|function| is_member_function(&function.name));
-        let ids = own(ObjectKind::Type).chain(functions).map(|object| object.id).collect();
+        let functions = members_of_kind(ObjectKind::Function).filter(|function| is_member_function(&function.name));
+        let ids = members_of_kind(ObjectKind::Type).chain(functions).map(|object| object.id).collect();
         let (own_operators, own_casts) = analyzer_catalog::group(ids, snapshot)?.kept.names.type_members();
         operators.extend(own_operators);
         casts.extend(own_casts);

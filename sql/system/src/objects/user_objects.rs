@@ -105,11 +105,14 @@ pub fn views(snapshot: &CatalogSnapshot) -> SqlResult<Vec<View<'_>>> {
     let views = each(snapshot, ObjectKind::View, |names, object| {
         let collated = names.view_collations(object.id, &pg::SessionSnapshot::without_path()).unwrap_or_default();
         let mut columns = names.shown_columns_of_view(object.id);
-        columns.iter_mut().zip(&collated).for_each(|((.., type_mod), own)| *type_mod = own.type_mod.max(*type_mod));
+        columns
+            .iter_mut()
+            .zip(&collated)
+            .for_each(|((.., type_mod), collated_column)| *type_mod = collated_column.type_mod.max(*type_mod));
         Ok(View {
             object,
             columns: (1..).zip(columns).map(column).collect(),
-            collations: collated.iter().map(|own| own.collation).collect(),
+            collations: collated.iter().map(|collated_column| collated_column.collation).collect(),
             options: names.options_of_view(object.id),
             defaults: names.shown_defaults(oids::view(object.id), &schemas)?,
         })
@@ -119,10 +122,10 @@ pub fn views(snapshot: &CatalogSnapshot) -> SqlResult<Vec<View<'_>>> {
 
 /// Returns all rewrite rules on INSERT, UPDATE and DELETE.
 pub fn rules(snapshot: &CatalogSnapshot) -> SqlResult<impl Iterator<Item = pg::definitions::Rule>> {
-    let own = |names: &pg::AnalyzerCatalog, object: &Object| {
+    let rule_of = |names: &pg::AnalyzerCatalog, object: &Object| {
         names.rules().into_iter().find(|rule| pg::oids::object_of(rule.oid) == Some(object.id))
     };
-    Ok(each(snapshot, ObjectKind::Rule, own)?.into_iter().flatten())
+    Ok(each(snapshot, ObjectKind::Rule, rule_of)?.into_iter().flatten())
 }
 
 /// Returns the COMMENT ON texts of user-defined objects. `oid` is a hint that only this object's comments are needed;
@@ -139,8 +142,8 @@ pub fn descriptions(snapshot: &CatalogSnapshot, oid: Option<u32>) -> SqlResult<V
         None => snapshot.objects().collect(),
     };
     let mut all = Vec::from_iter(holders.iter().filter_map(|note| read_note(snapshot, note)));
-    all.extend(holders.iter().filter_map(|own| {
-        Some(Description { subject: own.own_address()?, text: own.properties.as_ref()?.comment().to_owned() })
+    all.extend(holders.iter().filter_map(|holder| {
+        Some(Description { subject: holder.own_address()?, text: holder.properties.as_ref()?.comment().to_owned() })
     }));
     let says = |object: &&Object| object.statements.iter().any(|text| pg::definitions::is_comment(text));
     for group in groups(snapshot, holders.into_iter().filter(says))? {
@@ -155,21 +158,23 @@ pub fn descriptions(snapshot: &CatalogSnapshot, oid: Option<u32>) -> SqlResult<V
                 .map(|(subject, text)| Description { subject, text: text.to_owned() }),
         );
     }
-    let known =
+    let description =
         |oid, class, text: &str| Description { subject: Address { class, oid, column: 0 }, text: text.to_owned() };
     if all.iter().all(|description| description.subject.oid != oids::PUBLIC_NAMESPACE) {
-        all.push(known(oids::PUBLIC_NAMESPACE, PG_NAMESPACE, PUBLIC_COMMENT));
+        all.push(description(oids::PUBLIC_NAMESPACE, PG_NAMESPACE, PUBLIC_COMMENT));
     }
     let language = [(PLPGSQL_EXTENSION, PG_EXTENSION), (PLPGSQL_LANGUAGE, PG_LANGUAGE)];
-    all.extend(language.map(|(oid, class)| known(oid, class, "PL/pgSQL procedural language")));
+    all.extend(language.map(|(oid, class)| description(oid, class, "PL/pgSQL procedural language")));
     all.extend(
-        snapshot
-            .of_kind(pg::ObjectKind::Extension)
-            .filter_map(|own| Some(known(oids::view(own.id), PG_EXTENSION, own.others.first()?))),
+        snapshot.of_kind(pg::ObjectKind::Extension).filter_map(|extension| {
+            Some(description(oids::view(extension.id), PG_EXTENSION, extension.others.first()?))
+        }),
     );
     if oid.is_none_or(|oid| pg::oids::id_of(oid).is_some() && snapshot.table_with(oid).is_none()) {
         let policies = snapshot.policies().map(|(_, policy)| policy);
-        all.extend(policies.filter_map(|own| Some(known(oids::of(own.id), PG_POLICY, own.comment.as_ref()?))));
+        all.extend(
+            policies.filter_map(|policy| Some(description(oids::of(policy.id), PG_POLICY, policy.comment.as_ref()?))),
+        );
     }
     all.retain(|description| !description.text.is_empty());
     Ok(all)
@@ -188,16 +193,18 @@ pub fn subject_in(table: &TableDescriptor, commented: &CommentTarget) -> SqlResu
     match commented {
         CommentTarget::Column(_, name) => Ok(Address { column: table.columns[table.place_of(name)?].id, ..whole }),
         CommentTarget::Relation(Class::Index, (_, name)) => {
-            let found = oids::indexes(table).find(|(_, known)| *known == name);
+            let found = oids::indexes(table).find(|(_, candidate)| *candidate == name);
             found.map(|(oid, _)| Address::relation(oid)).ok_or_else(|| SqlError::undefined_table(name))
         }
-        CommentTarget::Constraint(_, name) => match oids::constraints(table).find(|(_, known)| *known == name) {
-            Some((oid, _)) => Ok(Address { class: PG_CONSTRAINT, oid, column: 0 }),
-            None => {
-                let message = format!("constraint \"{name}\" for table \"{}\" does not exist", table.name);
-                Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message))
+        CommentTarget::Constraint(_, name) => {
+            match oids::constraints(table).find(|(_, candidate)| *candidate == name) {
+                Some((oid, _)) => Ok(Address { class: PG_CONSTRAINT, oid, column: 0 }),
+                None => {
+                    let message = format!("constraint \"{name}\" for table \"{}\" does not exist", table.name);
+                    Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message))
+                }
             }
-        },
+        }
         _ => Ok(whole),
     }
 }

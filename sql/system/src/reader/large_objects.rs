@@ -22,8 +22,12 @@ const ROW_BYTES: usize = 128;
 /// Returns `pg_largeobject_metadata`.
 pub async fn metadata(objects: &LargeObjects, snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut table = SystemTable::of(PG_CATALOG, "pg_largeobject_metadata");
-    for (oid, own) in objects.list(|_| true).await? {
-        table.extend(vec![vec![Value::Oid(oid), Value::Oid(own.owner), privileges::shown(snapshot, own.acl.as_ref())]]);
+    for (oid, metadata) in objects.list(|_| true).await? {
+        table.extend(vec![vec![
+            Value::Oid(oid),
+            Value::Oid(metadata.owner),
+            privileges::shown(snapshot, metadata.acl.as_ref()),
+        ]]);
     }
     Ok(table)
 }
@@ -65,11 +69,11 @@ pub async fn with_roles(
 ) -> SqlResult<Option<SystemTable>> {
     let roles = Vec::from_iter(snapshot.roles().iter().map(|role| role.oid).filter(|role| *role > LAST_SYSTEM_OID));
     let mut rows = Vec::new();
-    for (oid, own) in objects.list(|own| roles.iter().any(|role| own.mentions(*role))).await? {
-        rows.extend(roles.iter().filter(|role| own.mentions(**role)).map(|role| {
+    for (oid, metadata) in objects.list(|metadata| roles.iter().any(|role| metadata.mentions(*role))).await? {
+        rows.extend(roles.iter().filter(|role| metadata.mentions(**role)).map(|role| {
             let [database, class, object, roles, user] =
                 [snapshot.own_database().oid, PG_LARGEOBJECT, oid, PG_AUTHID, *role].map(Value::Oid);
-            let kind = Value::Char(if *role == own.owner { b'o' } else { b'a' });
+            let kind = Value::Char(if *role == metadata.owner { b'o' } else { b'a' });
             vec![database, class, object, Value::Int4(0), roles, user, kind]
         }));
     }

@@ -18,8 +18,12 @@ pub(super) fn fill(
     for table in snapshot.tables().filter(|table| table.shows_missing_values()) {
         for at in pg_attribute.find("attrelid", &Value::Oid(oids::of(table.id))).unwrap_or_default() {
             let id = pg_attribute.rows()[at][number].as_i64();
-            let column = table.columns.iter().find(|own| id == Some(own.id.into()) && table.shows_missing_value(own));
-            let Some((of, stored)) = column.and_then(|own| Some((own.column_type, own.missing.as_ref()?))) else {
+            let column = table
+                .columns
+                .iter()
+                .find(|candidate| id == Some(candidate.id.into()) && table.shows_missing_value(candidate));
+            let Some((of, stored)) = column.and_then(|column| Some((column.column_type, column.missing.as_ref()?)))
+            else {
                 continue;
             };
             let value = values::value(&value_of(stored, of)?, of)?;

@@ -24,9 +24,9 @@ pub async fn with_sizes(
         if table.family.partitioned_by.is_some() {
             return Some((oids::of(table.id), (*partitioned_rows.get(&table.id)?, -1)));
         }
-        let own = summaries.get(&table.storage_id)?;
-        let pages = i32::try_from(own.bytes.div_ceil(PAGE_BYTES)).unwrap_or(i32::MAX);
-        Some((oids::of(table.id), (own.rows, pages)))
+        let summary = summaries.get(&table.storage_id)?;
+        let pages = i32::try_from(summary.bytes.div_ceil(PAGE_BYTES)).unwrap_or(i32::MAX);
+        Some((oids::of(table.id), (summary.rows, pages)))
     };
     let by_oid = BTreeMap::from_iter(snapshot.tables().filter_map(size));
     let [oid, tuples, pages] =
@@ -63,8 +63,8 @@ pub(super) struct ShownDistribution {
 }
 
 /// Decodes values of the type `of` from its binary format.
-fn decode(listed: &[Vec<u8>], of: u32, session_snapshot: &SessionSnapshot) -> pg::Result<Vec<Value>> {
-    listed.iter().map(|bytes| pg::io::receive(of, -1, bytes, session_snapshot)).collect()
+fn decode(listed: &[Vec<u8>], type_oid: u32, session_snapshot: &SessionSnapshot) -> pg::Result<Vec<Value>> {
+    listed.iter().map(|bytes| pg::io::receive(type_oid, -1, bytes, session_snapshot)).collect()
 }
 
 impl ShownDistribution {
@@ -81,10 +81,14 @@ impl ShownDistribution {
         };
         let floats = |numbers: &[f32]| list(numbers.iter().copied().map(Value::Float4));
         let elements = match (&distribution.elements, element_type(of.0)) {
-            (Some(own), Some(element)) => [
-                pg::aggregate::value_list(element, decode(&own.values, element, session_snapshot)?, session_snapshot)?,
-                floats(&own.frequencies),
-                floats(&own.count_histogram),
+            (Some(element_statistics), Some(element)) => [
+                pg::aggregate::value_list(
+                    element,
+                    decode(&element_statistics.values, element, session_snapshot)?,
+                    session_snapshot,
+                )?,
+                floats(&element_statistics.frequencies),
+                floats(&element_statistics.count_histogram),
             ],
             _ => [Value::Null, Value::Null, Value::Null],
         };
@@ -194,7 +198,9 @@ pub async fn pg_statistic(
 ) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_statistic");
     for table in Vec::from_iter(snapshot.tables()) {
-        let row = |own: ColumnStatistics| own.distribution.catalog_row(own.relation.0, own.column.0, own.inherited);
+        let row = |statistics: ColumnStatistics| {
+            statistics.distribution.catalog_row(statistics.relation.0, statistics.column.0, statistics.inherited)
+        };
         rows.extend(of_table(table, session_snapshot, client).await?.into_iter().map(row).collect());
     }
     Ok(rows)
@@ -209,10 +215,15 @@ pub async fn pg_stats(
     let mut rows = SystemTable::of(PG_CATALOG, "pg_stats");
     for table in Vec::from_iter(snapshot.tables().filter(|table| !snapshot.has_row_security(table, snapshot.user()))) {
         let mut columns = of_table(table, session_snapshot, client).await?;
-        columns.retain(|own| snapshot.check_columns(table, &own.reads, acl::SELECT).is_ok());
-        let row = |own: ColumnStatistics| {
-            let names = [table.schema.clone(), own.relation.1, own.column.1].map(Value::Text);
-            Vec::from_iter(names.into_iter().chain([Value::Bool(own.inherited)]).chain(own.distribution.view_columns()))
+        columns.retain(|column| snapshot.check_columns(table, &column.reads, acl::SELECT).is_ok());
+        let row = |statistics: ColumnStatistics| {
+            let names = [table.schema.clone(), statistics.relation.1, statistics.column.1].map(Value::Text);
+            Vec::from_iter(
+                names
+                    .into_iter()
+                    .chain([Value::Bool(statistics.inherited)])
+                    .chain(statistics.distribution.view_columns()),
+            )
         };
         rows.extend(columns.into_iter().map(row).collect());
     }

@@ -61,11 +61,12 @@ pub async fn rows(
         let Ok(definition) = Definition::compile(object, table, snapshot) else { continue };
         for inherited in [false, true] {
             let Some(statistics) = definition.decode(&record, inherited) else { continue };
-            let shown = ShownObject { object, table, definition: &definition, statistics, inherited, session_snapshot };
+            let shown_object =
+                ShownObject { object, table, definition: &definition, statistics, inherited, session_snapshot };
             rows.extend(match name {
-                DATA => vec![shown.data_row()?],
-                "pg_stats_ext" => vec![shown.view_row(&stored_definition, snapshot)?],
-                _ => shown.expression_rows(&stored_definition, snapshot)?,
+                DATA => vec![shown_object.data_row()?],
+                "pg_stats_ext" => vec![shown_object.view_row(&stored_definition, snapshot)?],
+                _ => shown_object.expression_rows(&stored_definition, snapshot)?,
             });
         }
     }
@@ -86,21 +87,22 @@ impl ShownObject<'_> {
     /// Returns the values of the types `pg_ndistinct` and `pg_dependencies`.
     fn counts_and_dependencies(&self) -> [Value; 2] {
         let data = &self.statistics.data;
-        let counts = data.distinct.iter().map(|own| (self.numbers(&own.keys), format!("{:.0}", own.count)));
-        let dependencies = data.dependencies.iter().map(|own| {
-            let key = format!("{} => {}", self.numbers(&own.determinant), self.numbers(&[own.dependent]));
-            (key, format!("{:.6}", own.degree))
+        let counts =
+            data.distinct.iter().map(|distinct| (self.numbers(&distinct.keys), format!("{:.0}", distinct.count)));
+        let dependencies = data.dependencies.iter().map(|dependency| {
+            let key = format!("{} => {}", self.numbers(&dependency.determinant), self.numbers(&[dependency.dependent]));
+            (key, format!("{:.6}", dependency.degree))
         });
         [numbers_by_columns(counts), numbers_by_columns(dependencies)]
     }
 
     fn items(&self) -> SqlResult<Vec<McvItem>> {
-        let item = |own: &Combination| -> SqlResult<McvItem> {
-            let values = self.definition.keys.iter().zip(&own.values).enumerate().map(|(at, (key, number))| {
+        let item = |combination: &Combination| -> SqlResult<McvItem> {
+            let values = self.definition.keys.iter().zip(&combination.values).enumerate().map(|(at, (key, number))| {
                 pg::io::output(key.gives().pg_type.oid(), self.statistics.value(at, *number), self.session_snapshot)
             });
             let values = values.collect::<pg::Result<Vec<_>>>()?;
-            Ok(McvItem { values, frequency: own.frequency, base_frequency: own.base_frequency })
+            Ok(McvItem { values, frequency: combination.frequency, base_frequency: combination.base_frequency })
         };
         self.statistics.data.common.iter().map(item).collect()
     }
@@ -109,8 +111,8 @@ impl ShownObject<'_> {
     fn expressions(&self) -> SqlResult<Vec<ShownDistribution>> {
         let (data, mut all) = (&self.statistics.data, Vec::new());
         for (at, key) in self.definition.keys.iter().enumerate().skip(self.definition.columns.len()) {
-            let (of, value) = (key.gives().pg_type, |number: u32| self.statistics.value(at, number).clone());
-            let of = (of.oid(), oids::collation_of(of));
+            let (pg_type, value) = (key.gives().pg_type, |number: u32| self.statistics.value(at, number).clone());
+            let of = (pg_type.oid(), oids::collation_of(pg_type));
             all.push(ShownDistribution::new(&data.keys[at], data.rows as f64, of, &value, self.session_snapshot)?);
         }
         Ok(all)
@@ -119,7 +121,7 @@ impl ShownObject<'_> {
     fn data_row(&self) -> SqlResult<Vec<Value>> {
         let ([counts, dependencies], items) = (self.counts_and_dependencies(), self.items()?);
         let types = Vec::from_iter(SystemTable::of(PG_CATALOG, "pg_statistic").columns().iter().map(|(_, of)| *of));
-        let expressions = self.expressions()?.into_iter().map(|own| own.catalog_row(0, 0, false));
+        let expressions = self.expressions()?.into_iter().map(|expression| expression.catalog_row(0, 0, false));
         Ok(vec![
             Value::Oid(pg::oids::oid_of_relation(self.object.id)),
             Value::Bool(self.inherited),
@@ -133,7 +135,8 @@ impl ShownObject<'_> {
     /// Returns the first columns of both views: the names of the table, the object and its owner.
     fn names(&self, snapshot: &CatalogSnapshot) -> Vec<Value> {
         let (table, object) = (self.table, self.object);
-        let owner = Securable::object(object).map(|own| snapshot.roles().name_of(snapshot.protection(&own).owner));
+        let owner =
+            Securable::object(object).map(|securable| snapshot.roles().name_of(snapshot.protection(&securable).owner));
         let names = [&table.schema, &table.name, &object.schema, &object.name].map(|name| Value::Text(name.clone()));
         names.into_iter().chain([owner.map_or(Value::Null, Value::Text)]).collect()
     }
@@ -161,8 +164,8 @@ impl ShownObject<'_> {
 
     fn expression_rows(&self, definition: &StatisticsDefinition, snapshot: &CatalogSnapshot) -> SqlResult<pg::Rows> {
         let row = |(text, distribution): (&String, ShownDistribution)| {
-            let own = [Value::Text(text.clone()), Value::Bool(self.inherited)];
-            Vec::from_iter(self.names(snapshot).into_iter().chain(own).chain(distribution.view_columns()))
+            let first_values = [Value::Text(text.clone()), Value::Bool(self.inherited)];
+            Vec::from_iter(self.names(snapshot).into_iter().chain(first_values).chain(distribution.view_columns()))
         };
         Ok(definition.expressions.iter().zip(self.expressions()?).map(row).collect())
     }

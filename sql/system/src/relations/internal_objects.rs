@@ -22,10 +22,10 @@ pub(crate) fn dependencies(catalog: &CatalogSnapshot) -> Vec<Dependency> {
             add(Address::new(TRIGGERS, trigger.oid), DependencyKind::Internal, constraint);
         }
         let Some(toast) = ToastTable::of(table) else { continue };
-        let own = Address::relation(toast.oid);
-        add(own, DependencyKind::Internal, table.address());
+        let address = Address::relation(toast.oid);
+        add(address, DependencyKind::Internal, table.address());
         for column in [1, 2] {
-            add(Address::relation(toast.index()), DependencyKind::Auto, Address { column, ..own });
+            add(Address::relation(toast.index()), DependencyKind::Auto, Address { column, ..address });
         }
     }
     rows
@@ -33,13 +33,14 @@ pub(crate) fn dependencies(catalog: &CatalogSnapshot) -> Vec<Dependency> {
 
 /// Describes a system table or view, or one of its columns. Returns `None` for any other address.
 fn system_relation(catalog: &CatalogSnapshot, address: Address) -> Option<String> {
-    let known = pg::relations::all().iter().find(|known| (PG_CLASS, known.oid) == (address.class, address.oid))?;
-    let is_visible = catalog.schema_of_relation(None, known.name).unwrap_or(PG_CATALOG) == known.schema;
-    let qualifier = if is_visible { String::new() } else { format!("{}.", known.schema) };
-    let whole = format!("{} {qualifier}{}", if known.is_view { "view" } else { "table" }, known.name);
+    let relation =
+        pg::relations::all().iter().find(|relation| (PG_CLASS, relation.oid) == (address.class, address.oid))?;
+    let is_visible = catalog.schema_of_relation(None, relation.name).unwrap_or(PG_CATALOG) == relation.schema;
+    let qualifier = if is_visible { String::new() } else { format!("{}.", relation.schema) };
+    let whole = format!("{} {qualifier}{}", if relation.is_view { "view" } else { "table" }, relation.name);
     match address.column.checked_sub(1) {
         None => Some(whole),
-        Some(at) => known.columns.get(at as usize).map(|(name, _)| format!("column {name} of {whole}")),
+        Some(at) => relation.columns.get(at as usize).map(|(name, _)| format!("column {name} of {whole}")),
     }
 }
 

@@ -65,12 +65,12 @@ impl InternalTrigger<'_> {
 
     /// Returns the text of `pg_get_triggerdef`.
     pub fn definition(&self, catalog: &CatalogSnapshot, is_pretty: bool) -> String {
-        let shown = |table: &Table| catalog.shown_relation(&table.schema, &table.name);
+        let display_name = |table: &Table| catalog.shown_relation(&table.schema, &table.name);
         let table = match is_pretty {
-            true => shown(self.table),
+            true => display_name(self.table),
             false => format!("{}.{}", quoted(&self.table.schema), quoted(&self.table.name)),
         };
-        let from = self.other.map_or_else(String::new, |other| format!(" FROM {}", shown(other)));
+        let from = self.other.map_or_else(String::new, |other| format!(" FROM {}", display_name(other)));
         let timing = match self.deferral {
             Deferral::Never => "NOT DEFERRABLE INITIALLY IMMEDIATE",
             Deferral::Immediate => "DEFERRABLE INITIALLY IMMEDIATE",
@@ -90,9 +90,9 @@ pub fn of<'a>(catalog: &'a CatalogSnapshot, table: &'a Table) -> Vec<InternalTri
             triggers.extend(actions((child, table), key, (key.id, None)));
         }
     }
-    for own in catalog.partition_constraints(table) {
-        let Ok(key) = catalog.key_within(own.key, table) else { continue };
-        triggers.extend(actions((own.child, table), &key, (own.id, Some(own.parent_id))));
+    for constraint in catalog.partition_constraints(table) {
+        let Ok(key) = catalog.key_within(constraint.key, table) else { continue };
+        triggers.extend(actions((constraint.child, table), &key, (constraint.id, Some(constraint.parent_id))));
     }
     for key in &table.foreign_keys {
         let Some(parent) = catalog.by_id(key.parent) else { continue };
@@ -160,8 +160,9 @@ fn actions<'a>(
 fn rechecks(table: &Table) -> Vec<InternalTrigger<'_>> {
     let keys =
         table.indexes.iter().map(|index| (index.id, oids::unique_constraint(index), index.primary, index.deferral));
-    let exclusions =
-        table.exclusions().map(|(index, own)| (index.id, oids::exclusion_constraint(index), false, own.deferral));
+    let exclusions = table
+        .exclusions()
+        .map(|(index, exclusion)| (index.id, oids::exclusion_constraint(index), false, exclusion.deferral));
     let deferrable = keys.chain(exclusions).filter(|(.., deferral)| *deferral != Deferral::Never);
     Vec::from_iter(deferrable.map(|(id, constraint, is_primary, deferral)| InternalTrigger {
         oid: oids::of(id) + RECHECK,

@@ -14,7 +14,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_attrdef");
     for table in snapshot.tables() {
         let default_of = |column: &ColumnDescriptor| column.default.clone().or_else(|| column.generated.clone());
-        let shown = match table
+        let defaults = match table
             .visible()
             .filter(|(_, column)| column.sequence.is_none())
             .filter_map(|(_, column)| default_of(column))
@@ -25,14 +25,14 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         };
         for (place, (_, column)) in (1..).zip(table.visible()) {
             let Some(default_text) = default_of(column) else { continue };
-            let shown = shown.iter().find(|(known, _)| *known == place);
+            let default = defaults.iter().find(|(candidate, _)| *candidate == place);
             let sequence = column.sequence.and_then(|id| snapshot.sequence(id));
-            let default = match (sequence, shown) {
+            let default = match (sequence, default) {
                 (Some(sequence), _) => {
                     let (schema, name) = (quoted(&sequence.schema), quoted(&sequence.name));
                     format!("nextval('{schema}.{name}'::regclass)")
                 }
-                (_, Some((_, shown))) => format!("{}{FORMS}{}", shown.plain, shown.pretty),
+                (_, Some((_, default))) => format!("{}{FORMS}{}", default.plain, default.pretty),
                 _ => snapshot.without_aliases(&default_text),
             };
             rows.push(&[
@@ -44,12 +44,12 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         }
     }
     for view in user_objects::views(snapshot)? {
-        for (number, shown) in view.defaults {
+        for (number, default) in view.defaults {
             rows.push(&[
                 ("oid", oid(oids::default_of_view(view.object.id, number))),
                 ("adrelid", oid(oids::view(view.object.id))),
                 ("adnum", int2(number)),
-                ("adbin", text(format!("{}{FORMS}{}", shown.plain, shown.pretty))),
+                ("adbin", text(format!("{}{FORMS}{}", default.plain, default.pretty))),
             ]);
         }
     }
@@ -67,9 +67,9 @@ fn is_shown_so(stored_text: &str) -> bool {
 
 fn shown_defaults(snapshot: &CatalogSnapshot, table: &TableDescriptor) -> Vec<(i16, pg::ShownExpression)> {
     let schemas = snapshot.searched().lookup_order();
-    let shown = analyzer_catalog::of_table(table, snapshot)
+    let defaults = analyzer_catalog::of_table(table, snapshot)
         .and_then(|names| Ok(names.shown_defaults(oids::of(table.id), &schemas)?));
-    shown.unwrap_or_else(|error| {
+    defaults.unwrap_or_else(|error| {
         tracing::error!(table = table.name, %error, "the defaults could not be shown as PostgreSQL does");
         Vec::new()
     })

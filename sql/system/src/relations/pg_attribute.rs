@@ -121,8 +121,8 @@ fn push_toast(rows: &mut SystemTable, toast: ToastTable<'_>) {
 
 fn push_attribute(rows: &mut SystemTable, relation: u32, number: u32, column: &ColumnDescriptor) {
     let row = column.column_type.pg_type.row();
-    let known = pg::types::row(row.oid);
-    let letter = |of: fn(&pg::types::TypeRow) -> u8| text(known.map_or('i', |known| char::from(of(known))).to_string());
+    let type_row = pg::types::row(row.oid);
+    let letter = |of: fn(&pg::types::TypeRow) -> u8| text(type_row.map_or('i', |row| char::from(of(row))).to_string());
     rows.push(&[
         ("attrelid", oid(relation)),
         ("attname", text(&column.name)),
@@ -134,9 +134,9 @@ fn push_attribute(rows: &mut SystemTable, relation: u32, number: u32, column: &C
         ("attndims", int4((row.category == 'A').into())),
         ("attcacheoff", int4(-1)),
         ("atttypmod", int4(column.column_type.type_mod)),
-        ("attbyval", truth(known.is_some_and(|known| known.by_val))),
-        ("attalign", letter(|known| known.align)),
-        ("attstorage", letter(|known| known.storage)),
+        ("attbyval", truth(type_row.is_some_and(|row| row.by_val))),
+        ("attalign", letter(|row| row.align)),
+        ("attstorage", letter(|row| row.storage)),
         ("attcompression", text("")),
         ("attnotnull", truth(!column.nullable)),
         ("atthasdef", truth(column.default.is_some() || column.generated.is_some())),

@@ -42,7 +42,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         let (oid, name, columns) = (oids::view(view.id), &view.name, columns.len());
         let persistence = persistence(&view.schema, None);
         let relation = Relation { oid, name, namespace, kind: "v", columns, ..Relation::default() };
-        let has_triggers = snapshot.users_of(view.id).any(|known| known.kind == pg::ObjectKind::Trigger);
+        let has_triggers = snapshot.users_of(view.id).any(|dependent| dependent.kind == pg::ObjectKind::Trigger);
         push_relation(
             &mut rows,
             &Relation {
@@ -251,16 +251,21 @@ static TOAST: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
 /// Links the table of the last row to its TOAST table, and adds the rows of that and of its index.
 fn push_toast(rows: &mut SystemTable, toast: ToastTable<'_>, persistence: Option<&str>, options: Option<&str>) {
     rows.amend(&[("reltoastrelid", oid(toast.oid))]);
-    for (model, (own, name)) in TOAST.iter().zip(toast.relations()) {
+    for (model, (toast_oid, name)) in TOAST.iter().zip(toast.relations()) {
         let namespace = oid(toast.namespace());
         rows.push_like(
             model,
-            &[("oid", oid(own)), ("relname", text(name)), ("relnamespace", namespace), ("relfilenode", oid(own))],
+            &[
+                ("oid", oid(toast_oid)),
+                ("relname", text(name)),
+                ("relnamespace", namespace),
+                ("relfilenode", oid(toast_oid)),
+            ],
         );
         if let Some(persistence) = persistence {
             rows.amend(&[("relpersistence", text(persistence))]);
         }
-        if let Some(options) = options.filter(|_| own == toast.oid) {
+        if let Some(options) = options.filter(|_| toast_oid == toast.oid) {
             rows.amend(&[("reloptions", text(format!("{{{options}}}")))]);
         }
     }

@@ -76,9 +76,9 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             let above = snapshot.inherited_key(table, key).map(|(_, above)| above.id);
             push_foreign_key(&mut rows, snapshot, (table, parent), key, above);
         }
-        for own in snapshot.partition_constraints(table) {
-            let key = ForeignKeyDescriptor { id: own.id, ..snapshot.constraint_within(own.key, table)? };
-            push_foreign_key(&mut rows, snapshot, (own.child, table), &key, Some(own.parent_id));
+        for constraint in snapshot.partition_constraints(table) {
+            let key = ForeignKeyDescriptor { id: constraint.id, ..snapshot.constraint_within(constraint.key, table)? };
+            push_foreign_key(&mut rows, snapshot, (constraint.child, table), &key, Some(constraint.parent_id));
         }
     }
     let triggers = snapshot.of_kind(pg::ObjectKind::Trigger).map(|trigger| trigger.id);

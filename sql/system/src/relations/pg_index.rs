@@ -67,15 +67,15 @@ fn collation(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Index<
     };
     match oids::collation_of(key.column_type.pg_type) {
         0 => 0,
-        of_type => derived().map_or(of_type, |own| own.oid),
+        of_type => derived().map_or(of_type, |collation| collation.oid),
     }
 }
 
 fn push(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Index<'_>) {
     let keys = || index.columns.iter().filter_map(|column| Some((column.column_type.pg_type, column.key.as_ref()?)));
-    let shown = index.on_expressions.map(|on_expressions| indexes::shown(snapshot, table, on_expressions));
-    let expression_datum = |shown: Option<&ShownExpression>| {
-        shown.map_or(Datum::Null, |shown| text(format!("{}{FORMS}{}", shown.plain, shown.pretty)))
+    let deparsed = index.on_expressions.map(|on_expressions| indexes::shown(snapshot, table, on_expressions));
+    let expression_datum = |expression: Option<&ShownExpression>| {
+        expression.map_or(Datum::Null, |deparsed| text(format!("{}{FORMS}{}", deparsed.plain, deparsed.pretty)))
     };
     let id = table.index_id(index.name).unwrap_or_default();
     let is_chosen =
@@ -88,7 +88,10 @@ fn push(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescrip
         ("indisunique", truth(index.unique)),
         ("indnullsnotdistinct", truth(!index.nulls_distinct)),
         ("indisprimary", truth(index.primary)),
-        ("indisexclusion", truth(index.on_expressions.is_some_and(|own| own.exclusion.is_some()))),
+        (
+            "indisexclusion",
+            truth(index.on_expressions.is_some_and(|expression_index| expression_index.exclusion.is_some())),
+        ),
         ("indimmediate", truth(index.immediate)),
         ("indisclustered", is_chosen(AnnotationKind::Cluster)),
         ("indisvalid", truth(table.is_valid_index(id) && indexes::covers_partitions(snapshot, table, index.oid))),
@@ -100,7 +103,7 @@ fn push(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescrip
         ("indcollation", vector((0..keys().count()).map(|at| collation(snapshot, table, index, at)))),
         ("indclass", vector(keys().map(|(pg_type, key)| opclasses::of_key(snapshot, index, pg_type, key)))),
         ("indoption", vector(keys().map(|(_, key)| u32::from(key.descending) + 2 * u32::from(key.nulls_first)))),
-        ("indexprs", expression_datum(shown.as_ref().and_then(|shown| shown.expressions.as_ref()))),
-        ("indpred", expression_datum(shown.as_ref().and_then(|shown| shown.predicate.as_ref()))),
+        ("indexprs", expression_datum(deparsed.as_ref().and_then(|deparsed| deparsed.expressions.as_ref()))),
+        ("indpred", expression_datum(deparsed.as_ref().and_then(|deparsed| deparsed.predicate.as_ref()))),
     ]);
 }

@@ -37,7 +37,12 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("partattrs", vector(key.columns.iter().map(number).collect())),
             ("partclass", vector(key.classes.iter().map(u32::to_string).collect())),
             ("partcollation", vector(key.collations.iter().map(u32::to_string).collect())),
-            ("partexprs", expressions.map_or(Datum::Null, |own| text(format!("{}{FORMS}{}", own.plain, own.pretty)))),
+            (
+                "partexprs",
+                expressions.map_or(Datum::Null, |expressions| {
+                    text(format!("{}{FORMS}{}", expressions.plain, expressions.pretty))
+                }),
+            ),
         ]);
     }
     Ok(rows)
@@ -72,7 +77,9 @@ pub(crate) fn constraint(snapshot: &CatalogSnapshot, table: &TableDescriptor) ->
         return Ok(Some(snapshot.without_aliases(&partition.constraint)));
     }
     // The constraint of a default partition is made of its siblings' bounds.
-    let is_default = |own: &TableDescriptor| own.family.partition.as_ref().is_some_and(|own| own.bound == "DEFAULT");
+    let is_default = |partition: &TableDescriptor| {
+        partition.family.partition.as_ref().is_some_and(|member| member.bound == "DEFAULT")
+    };
     let needs_siblings = is_default(table) || ancestors().any(|above| is_default(above));
     let top = ancestors().last().filter(|_| needs_siblings).map_or(table.id, |root| root.id);
     Ok(analyzer_catalog::tree(snapshot, top, None)?.shown_partition_constraint(table.id, &search_path(snapshot))?)

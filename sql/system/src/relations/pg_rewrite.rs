@@ -35,7 +35,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("rulename", text(&rule.name)),
             ("ev_class", oid(rule.relation)),
             ("ev_type", text(rule.event.to_string())),
-            ("ev_enabled", text(object.map_or("O", |own| snapshot.rule_state(own)))),
+            ("ev_enabled", text(object.map_or("O", |rule| snapshot.rule_state(rule)))),
             ("is_instead", truth(rule.instead)),
             ("ev_qual", text("<>")),
         ]);

@@ -35,7 +35,7 @@ fn read(line: &'static str) -> Option<SystemIndex> {
     else {
         return None;
     };
-    let table = relations::all().iter().find(|known| table.parse() == Ok(known.oid))?;
+    let table = relations::all().iter().find(|relation| table.parse() == Ok(relation.oid))?;
     let (oid, constraint) = (oid.parse().ok()?, constraint.parse().ok()?);
     Some(SystemIndex { oid, name, table, kind, constraint, vectors: [keys, classes, collations, types] })
 }

@@ -41,7 +41,7 @@ pub struct KeyDecoder {
 impl KeyDecoder {
     /// Creates a decoder for the keys of a secondary index. `wanted` lists the columns to decode, as for
     /// [`RowDecoder::new`]. On return, it lists only those that the caller must still get from the table row.
-    pub fn of_index(table: &TableDescriptor, index: &IndexCodec, wanted: &mut Vec<(usize, usize)>) -> Self {
+    pub fn of_index(table: &TableDescriptor, index: &IndexCodec, wanted_columns: &mut Vec<(usize, usize)>) -> Self {
         let mut decoder = KeyDecoder { shards: index.form().shards(), ..KeyDecoder::default() };
         for (place, (at, column)) in index.form().columns().iter().enumerate() {
             decoder.columns.push(*column);
@@ -50,7 +50,7 @@ impl KeyDecoder {
             let is_here = |(at, _): &mut (usize, usize)| Some(*at) == position && !table.key.contains(at);
             let target =
                 |(at, slot): (usize, usize)| KeyTarget { place, slot, column_type: table.columns[at].column_type };
-            decoder.targets.extend(wanted.extract_if(.., is_here).map(target));
+            decoder.targets.extend(wanted_columns.extract_if(.., is_here).map(target));
         }
         decoder
     }
@@ -101,13 +101,13 @@ pub struct RowDecoder {
 
 impl RowDecoder {
     /// Creates a decoder. Each pair in `wanted` is a column's position in the table and its slot in the output.
-    pub fn new(table: &TableDescriptor, wanted: impl IntoIterator<Item = (usize, usize)>) -> Self {
+    pub fn new(table: &TableDescriptor, wanted_columns: impl IntoIterator<Item = (usize, usize)>) -> Self {
         let RowDecoder { mut key, mut fields } = RowDecoder::default();
         key.shards = Shards::new(table.hash_shards);
         key.columns.extend(table.key.iter().map(|at| KeyColumn::of(&table.columns[*at])));
-        for (at, slot) in wanted {
+        for (at, slot) in wanted_columns {
             let (column, column_type) = (&table.columns[at], table.columns[at].column_type);
-            match table.key.iter().position(|known| *known == at).filter(|_| is_in_key(column)) {
+            match table.key.iter().position(|candidate| *candidate == at).filter(|_| is_in_key(column)) {
                 Some(place) => key.targets.push(KeyTarget { place, slot, column_type }),
                 None => {
                     let (is_opaque, missing) = (column_type.is_opaque(), column.missing.clone());
@@ -169,7 +169,7 @@ impl RowDecoder {
             while let Some(field) = fields.next_field()? {
                 if let (id, Payload::Bytes(bytes)) = field
                     && id == target.id
-                    && target.labels.iter().all(|(known, _)| known != bytes)
+                    && target.labels.iter().all(|(candidate, _)| candidate != bytes)
                 {
                     target.labels.push((bytes.to_vec(), values::opaque_value(bytes, target.column_type.pg_type)?));
                 }
@@ -197,7 +197,7 @@ impl FieldTarget {
                 Value::Text(text.to_owned())
             }
             (pg_type, Payload::Bytes(bytes)) if self.is_opaque => {
-                match self.labels.iter().find(|(known, _)| known == bytes) {
+                match self.labels.iter().find(|(candidate, _)| candidate == bytes) {
                     Some((_, value)) => value.clone(),
                     None => values::opaque_value(bytes, pg_type)?,
                 }
@@ -245,8 +245,8 @@ mod tests {
             let mut out = vec![Value::Text("before".into()); 4];
             let decoder = RowDecoder::new(&table, [(3, 0), (0, 1), (3, 2), (2, 3)]);
             decoder.decode(&codec.key(&row).unwrap(), &codec.value(&row).unwrap(), &mut out).unwrap();
-            let shown = Vec::from_iter(out.iter().map(|value| pg::io::output(oid, value, &session_snapshot).unwrap()));
-            assert_eq!(shown, [Some(text.into()), Some(text.into()), Some(text.into()), None]);
+            let texts = Vec::from_iter(out.iter().map(|value| pg::io::output(oid, value, &session_snapshot).unwrap()));
+            assert_eq!(texts, [Some(text.into()), Some(text.into()), Some(text.into()), None]);
         }
     }
 }

@@ -192,18 +192,18 @@ impl TermKind {
             return keys.iter().map(|key| TermKind::of(index.entries, key.gives().pg_type.oid())).collect();
         }
         let kind = |(key, clauses): (&Expression, catalog::descriptor::expression::KeyClauses)| {
-            let of = key.gives().pg_type.oid();
+            let type_oid = key.gives().pg_type.oid();
             let has_trigrams = clauses.class.is_some_and(|class| pg::terms::is_trigram_class(&class.name));
-            let scalar = pg::eval::class_terms::has_scalar(of).then_some(TermKind::Scalar);
-            match of {
+            let scalar = pg::eval::class_terms::has_scalar(type_oid).then_some(TermKind::Scalar);
+            match type_oid {
                 // Terms are made of bytes, which differ between texts that such a collation takes for equal.
                 _ if key.collator().is_some_and(|collator| !collator.is_deterministic()) => None,
                 pg::oid::TEXT | pg::oid::VARCHAR if has_trigrams => Some(TermKind::Trigrams),
                 pg::oid::TEXT | pg::oid::VARCHAR => scalar,
                 _ if index.method() == "hash" => scalar,
-                _ if pg::extents::is_range(of) => Some(TermKind::Ranges),
-                _ if pg::eval::class_terms::is_path(of) => Some(TermKind::Path),
-                _ => TermKind::of(IndexEntryKind::SpatialTerms, of).or(scalar),
+                _ if pg::extents::is_range(type_oid) => Some(TermKind::Ranges),
+                _ if pg::eval::class_terms::is_path(type_oid) => Some(TermKind::Path),
+                _ => TermKind::of(IndexEntryKind::SpatialTerms, type_oid).or(scalar),
             }
         };
         keys.iter().zip(index.clauses().keys).map(kind).collect()
@@ -235,10 +235,10 @@ struct IndexExpressions {
     exclusion: Option<exclusion::Comparisons>,
 }
 
-fn sort_type(of: ColumnType, order: KeyOrder) -> Option<u32> {
-    let own = of.pg_type.oid();
-    let base = (order.by_sort_key && of.is_opaque() && !pg::types::is_of_extension(own))
-        .then(|| of.pg_type.below_domains())?;
+fn sort_type(column_type: ColumnType, order: KeyOrder) -> Option<u32> {
+    let own_oid = column_type.pg_type.oid();
+    let base = (order.by_sort_key && column_type.is_opaque() && !pg::types::is_of_extension(own_oid))
+        .then(|| column_type.pg_type.below_domains())?;
     // Text needs no sort key: its bytes already sort correctly. Storing the text itself also allows prefix searches.
     Some(base.oid()).filter(|oid| !base.is_text() && pg::eval::has_stored_sort_key(*oid))
 }
@@ -251,7 +251,8 @@ impl IndexExpressions {
         let inverted =
             matches!(index.entries, IndexEntryKind::Terms | IndexEntryKind::SpatialTerms | IndexEntryKind::ClassTerms);
         let terms = TermKind::of_keys(index, &keys);
-        let exclusion = index.exclusion.as_ref().map(|own| exclusion::Comparisons::new(own, &keys)).transpose()?;
+        let exclusion =
+            index.exclusion.as_ref().map(|exclusion| exclusion::Comparisons::new(exclusion, &keys)).transpose()?;
         let definition = keys.iter().chain(&predicate).all(Expression::is_immutable).then(|| IndexDefinition {
             keys: keys.iter().map(|key| key.folded(pg::fold::expression)).collect(),
             predicate: predicate.as_ref().map(|predicate| predicate.folded(pg::fold::condition)),
@@ -444,8 +445,10 @@ impl IndexCodec {
     /// Returns the longest prefix of the index's columns that lies within `columns`, as positions in the table. The
     /// result is empty if the index cannot be relied on to contain every row whose `columns` are all non-NULL.
     pub fn leading_columns(&self, table: &TableDescriptor, columns: &[usize]) -> Vec<usize> {
-        let has_all_rows = self.definition().is_some_and(|own| {
-            !own.inverted && !self.calls_users() && own.predicate.iter().all(|test| only_excludes_nulls(test, columns))
+        let has_all_rows = self.definition().is_some_and(|definition| {
+            !definition.inverted
+                && !self.calls_users()
+                && definition.predicate.iter().all(|test| only_excludes_nulls(test, columns))
         });
         let has_same_equality = |place: usize, at: usize| {
             let (key, column) = (self.form.columns[place].1, KeyColumn::of(&table.columns[at]));
@@ -494,7 +497,9 @@ impl IndexCodec {
     /// Truncates a text value to the number of characters that the index stores. Returns other values unchanged.
     fn shortened(&self, value: Datum, column: KeyColumn) -> Datum {
         match (&value, self.kept_characters(column)) {
-            (Datum::Text(text), Some(kept)) if let Some((end, _)) = text.as_str().char_indices().nth(kept) => {
+            (Datum::Text(text), Some(characters))
+                if let Some((end, _)) = text.as_str().char_indices().nth(characters) =>
+            {
                 Datum::text(&text.as_str()[..end])
             }
             _ => value,
@@ -604,15 +609,16 @@ impl IndexCodec {
 /// outside `public` are schema-qualified.
 fn label(text: &str, table: &TableDescriptor) -> String {
     let is_column = pg::binding::columns_of(text).iter().any(|name| quoted(name) == text);
-    let shown = pg::aliases::remove(text, |id| {
-        let function = table.family.callable.objects().iter().find(|own| own.id == id && own.schema != PUBLIC_SCHEMA);
-        function.map_or_else(String::new, |own| format!("{}.", quoted(&own.schema)))
+    let display_text = pg::aliases::remove(text, |id| {
+        let function =
+            table.family.callable.objects().iter().find(|object| object.id == id && object.schema != PUBLIC_SCHEMA);
+        function.map_or_else(String::new, |function| format!("{}.", quoted(&function.schema)))
     });
-    if is_column || pg::binding::called_function(text).is_some() { shown } else { format!("({shown})") }
+    if is_column || pg::binding::called_function(text).is_some() { display_text } else { format!("({display_text})") }
 }
 
-fn corrupt(what: &str) -> SqlError {
-    SqlError::new(SqlState::DATA_CORRUPTED, format!("an index entry does not decode: {what}"))
+fn corrupt(description: &str) -> SqlError {
+    SqlError::new(SqlState::DATA_CORRUPTED, format!("an index entry does not decode: {description}"))
 }
 
 #[cfg(test)]

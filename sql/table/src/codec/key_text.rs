@@ -24,7 +24,9 @@ pub fn is_readable(catalog: &CatalogSnapshot, table: &TableDescriptor, key: &[u8
     };
     let has_key = match index_of(table, key) {
         // An index entry's key may end with the row's key.
-        Some(index) => has_columns(&Vec::from_iter(index.columns.iter().map(|own| own.at).chain(table.key.clone()))),
+        Some(index) => {
+            has_columns(&Vec::from_iter(index.columns.iter().map(|column| column.at).chain(table.key.clone())))
+        }
         None => KeyForm::primary(table).range().contains(key) && has_columns(&table.key),
     };
     has_key || catalog.upwards(table.id).any(|whole| catalog.has_whole(whole, acl::SELECT))

@@ -33,8 +33,8 @@ const LENGTH: u64 = 2;
 const NULL: u64 = 3;
 const FIXED_32: u64 = 5;
 
-fn corrupt(what: &str) -> SqlError {
-    SqlError::new(SqlState::DATA_CORRUPTED, format!("a row does not decode: {what}"))
+fn corrupt(description: &str) -> SqlError {
+    SqlError::new(SqlState::DATA_CORRUPTED, format!("a row does not decode: {description}"))
 }
 
 fn put_varint(mut value: u64, out: &mut BytesMut) {

@@ -150,13 +150,13 @@ impl TableCodec {
         &self,
         key: &[u8],
         value: StoredValue<'_>,
-        wanted: Option<&[bool]>,
+        wanted_columns: Option<&[bool]>,
         row: &mut [Datum],
     ) -> SqlResult<()> {
         self.cells(
             key,
             value,
-            |at| wanted.is_none_or(|wanted| wanted[at]),
+            |at| wanted_columns.is_none_or(|is_wanted| is_wanted[at]),
             |at, cell| {
                 row[at] = match cell {
                     Cell::Datum(datum) => datum,
@@ -240,11 +240,11 @@ impl TableCodec {
 /// Whether this column's values can be decoded exactly from a key. That is not possible if distinguishable values have
 /// the same key encoding, as −0 and 0 do.
 pub(super) fn is_in_key(column: &ColumnDescriptor) -> bool {
-    let of = column.column_type;
-    !matches!(of.pg_type, PgType::Float4 | PgType::Float8)
+    let column_type = column.column_type;
+    !matches!(column_type.pg_type, PgType::Float4 | PgType::Float8)
         && !KeyColumn::of(column).merges_texts()
-        && (of != PgType::Bpchar.plain() || column.has_legacy_keys)
-        && (!of.is_opaque() || pg::keys::is_bytewise(of.pg_type.oid()))
+        && (column_type != PgType::Bpchar.plain() || column.has_legacy_keys)
+        && (!column_type.is_opaque() || pg::keys::is_bytewise(column_type.pg_type.oid()))
 }
 
 /// Encodes a value as a row that has only this column.

@@ -108,17 +108,17 @@ impl DeferredEvents {
 
     fn for_each(
         &mut self,
-        wanted: &BTreeMap<(u32, u32), PendingEvents>,
+        pending: &BTreeMap<(u32, u32), PendingEvents>,
         mut visit: impl FnMut(Event) -> SqlResult<()>,
     ) -> SqlResult<()> {
-        let (Some(log), Some(start)) = (&mut self.log, wanted.values().map(|events| events.first).min()) else {
+        let (Some(log), Some(start)) = (&mut self.log, pending.values().map(|events| events.first).min()) else {
             return Ok(());
         };
         for at in start..log.len() {
             let undone = self.undone.get(self.undone.partition_point(|range| range.end <= at));
             if undone.is_none_or(|range| !range.contains(&at))
                 && let Some(event) = log.get(at)?.map(Event::decode).transpose()?
-                && wanted.get(&(event.constraint, event.table)).is_some_and(|events| events.first <= at)
+                && pending.get(&(event.constraint, event.table)).is_some_and(|events| events.first <= at)
             {
                 visit(event)?;
             }
@@ -150,14 +150,14 @@ impl DeferredEvents {
     pub fn unique_values(&mut self, is_wanted: impl Fn(u32) -> bool) -> SqlResult<UniqueValues> {
         /// Maximum number of values of one index to collect. Beyond it, the whole index is checked.
         const MAX_VALUES: usize = 10_000;
-        let (mut wanted, mut found) = (self.now.pending.clone(), UniqueValues::new());
-        wanted.retain(|(_, table), events| events.source == Source::Unique && is_wanted(*table));
-        self.for_each(&wanted, |event| {
+        let (mut pending, mut found) = (self.now.pending.clone(), UniqueValues::new());
+        pending.retain(|(_, table), events| events.source == Source::Unique && is_wanted(*table));
+        self.for_each(&pending, |event| {
             match (found.entry((event.table, event.constraint)).or_insert(Some(Vec::new())), event.kind) {
-                (Some(known), EventKind::Unique(values)) if !values.is_empty() && known.len() < MAX_VALUES => {
-                    known.push(values)
+                (Some(collected), EventKind::Unique(values)) if !values.is_empty() && collected.len() < MAX_VALUES => {
+                    collected.push(values)
                 }
-                (known, _) => *known = None,
+                (collected, _) => *collected = None,
             }
             Ok(())
         })?;

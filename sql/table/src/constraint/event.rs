@@ -105,7 +105,7 @@ impl Event {
             }
             EventKind::Trigger(TriggerEvent { operation, slot, old, new }) => {
                 header(TRIGGER);
-                out.put_u8(OPERATIONS.iter().take_while(|known| *known != operation).count() as u8);
+                out.put_u8(OPERATIONS.iter().take_while(|candidate| *candidate != operation).count() as u8);
                 out.put_u32(*slot);
                 for row in [old, new] {
                     out.put_u16(row.as_ref().map_or(0, |row| row.len() as u16 + 1));

@@ -80,8 +80,8 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
 
     /// Returns the conflict between `probes[probe]` and a stored row, if there is one.
     fn compare(&self, probes: &[Probe], probe: usize, row_key: Bytes, value: &Bytes) -> SqlResult<Option<Conflict>> {
-        let (own, Some(other)) = (&probes[probe].key, self.key_of(&row_key, value)?) else { return Ok(None) };
-        Ok(self.index.conflicts(own, &other)?.then(|| Conflict { probe, keys: [own.clone(), other], row_key }))
+        let (own_key, Some(other)) = (&probes[probe].key, self.key_of(&row_key, value)?) else { return Ok(None) };
+        Ok(self.index.conflicts(own_key, &other)?.then(|| Conflict { probe, keys: [own_key.clone(), other], row_key }))
     }
 
     /// Returns a conflict of the first probe that has one. `positions` has the rows that are being checked, by key. A
@@ -97,11 +97,11 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
             open.extend(self.index.conflict_spans(&probe.key)?.into_iter().map(|span| (at, span)));
         }
         while !open.is_empty() {
-            let (asked, spans): (Vec<usize>, Vec<KeyRange>) = open.drain(..open.len().min(SPANS_AT_ONCE)).unzip();
+            let (probed, spans): (Vec<usize>, Vec<KeyRange>) = open.drain(..open.len().min(SPANS_AT_ONCE)).unzip();
             let options = SpanOptions { limit: ENTRIES_AT_ONCE / spans.len(), reverse: false };
             let pages = txn.scan_spans(&spans, options).await?;
             let (mut finders, mut row_keys) = (Vec::new(), Vec::new());
-            for (at, page) in asked.into_iter().zip(pages) {
+            for (at, page) in probed.into_iter().zip(pages) {
                 for (entry, value) in page.rows.iter() {
                     let row_key = self.index.row_key(entry, value)?;
                     if positions.get(&row_key).is_none_or(|position| *position < probes[at].position)
@@ -115,11 +115,11 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
             }
             let values = txn.get_many(&row_keys).await?;
             for ((at, row_key), value) in finders.into_iter().zip(row_keys).zip(values) {
-                if let Some(value) = value.filter(|_| first.as_ref().is_none_or(|known| at < known.probe)) {
+                if let Some(value) = value.filter(|_| first.as_ref().is_none_or(|first| at < first.probe)) {
                     first = self.compare(probes, at, row_key, &value)?.or(first);
                 }
             }
-            open.retain(|(at, _)| first.as_ref().is_none_or(|known| *at < known.probe));
+            open.retain(|(at, _)| first.as_ref().is_none_or(|first| *at < first.probe));
         }
         Ok(first)
     }
@@ -162,13 +162,15 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
         settings: &FormatSettings,
     ) -> SqlError {
         let (table, index) = (&self.target.table, &self.index.descriptor);
-        let shown = |(at, value): (usize, &Datum)| {
+        let format_key = |(at, value): (usize, &Datum)| {
             let mut out = String::new();
-            self.index.key_type(at).into_iter().for_each(|of| text::format(value, of, settings, &mut out));
+            self.index.key_type(at).into_iter().for_each(|key_type| text::format(value, key_type, settings, &mut out));
             out
         };
-        let [first, second] =
-            conflict.keys.each_ref().map(|key| Vec::from_iter(key.values.iter().enumerate().map(shown)).join(", "));
+        let [first, second] = conflict
+            .keys
+            .each_ref()
+            .map(|key| Vec::from_iter(key.values.iter().enumerate().map(format_key)).join(", "));
         let keys = key_list(catalog, table, index.id);
         SqlError::new(SqlState::EXCLUSION_VIOLATION, format!("{message} \"{}\"", index.name))
             .with_detail(format!("Key ({keys})=({first}) conflicts with {other} ({keys})=({second})."))
@@ -221,9 +223,9 @@ impl ConstraintEnforcer<'_> {
         let positions = BTreeMap::<Bytes, usize>::from_iter(row_keys.iter().cloned().zip(0..));
         let row_keys = Vec::from_iter((0..).zip(row_keys).filter(|(at, row_key)| positions.get(row_key) == Some(at)));
         for some in row_keys.chunks(ROWS_AT_ONCE) {
-            let wanted = Vec::from_iter(some.iter().map(|(_, row_key)| row_key.clone()));
-            self.mark_as_written(self.reader.txn(table.storage_id), &wanted).await?;
-            let (values, mut probes) = (fresh.txn(table.storage_id).get_many(&wanted).await?, Vec::new());
+            let row_keys = Vec::from_iter(some.iter().map(|(_, row_key)| row_key.clone()));
+            self.mark_as_written(self.reader.txn(table.storage_id), &row_keys).await?;
+            let (values, mut probes) = (fresh.txn(table.storage_id).get_many(&row_keys).await?, Vec::new());
             for ((position, row_key), value) in some.iter().zip(values) {
                 let Some(value) = value else { continue };
                 probes.extend(search.key_of(row_key, &value)?.map(|key| Probe { position: *position, key }));

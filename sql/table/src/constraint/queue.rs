@@ -240,8 +240,8 @@ impl ConstraintEnforcer<'_> {
     }
 
     fn written_table(&self, queue: &mut EventQueue, table: &Table) -> SqlResult<Arc<WrittenTable>> {
-        if let Some(known) = queue.tables.get(&table.id) {
-            return Ok(Arc::clone(known));
+        if let Some(queued) = queue.tables.get(&table.id) {
+            return Ok(Arc::clone(queued));
         }
         let catalog = &self.state.catalog;
         // Skip referencing tables that are partitioned: their partitions hold the rows, and have their own copies of
@@ -330,7 +330,7 @@ impl ConstraintEnforcer<'_> {
                 _ => batch.push(event),
             }
         }
-        let (known, mut kinds) = (queue.locks.len(), Vec::<&Event>::new());
+        let (lock_count, mut kinds) = (queue.locks.len(), Vec::<&Event>::new());
         for event in &batch {
             if !kinds.iter().any(|kind| are_alike(kind, event)) {
                 kinds.push(event);
@@ -349,7 +349,7 @@ impl ConstraintEnforcer<'_> {
             queue.ungrouped = batch;
         }
         queue.groups.extend(trigger);
-        Ok(queue.locks[known..].to_vec())
+        Ok(queue.locks[lock_count..].to_vec())
     }
 
     /// Returns the table locks that a foreign key event needs on the other side of the foreign key.

@@ -113,8 +113,8 @@ impl Counters {
     /// Resets the counters of one database, or `only` those of one of its objects. `now_us` is the time, in
     /// microseconds since 1970.
     pub fn reset(&self, database: &CatalogSnapshot, only: Option<u32>, now_us: u64) {
-        let (own, is_meant) =
-            (oids::database(database.searched().database), |oid: u32| only.is_none_or(|own| own == oid));
+        let (database_oid, is_meant) =
+            (oids::database(database.searched().database), |oid: u32| only.is_none_or(|only_oid| only_oid == oid));
         let tables = database.tables().filter(|table| is_meant(oids::of(table.id)));
         let contents = BTreeSet::from_iter(tables.map(|table| table.contents_id()));
         self.0.retain(|&(counter, oid), value| match is_meant(oid) {
@@ -125,12 +125,12 @@ impl Counters {
                 value.store(0, Ordering::Relaxed);
                 true
             }
-            true => oid != own && database.table_with(oid).is_none(),
+            true => oid != database_oid && database.table_with(oid).is_none(),
         });
         let scope = match only.and_then(|oid| pg::relations::all().iter().find(|relation| relation.oid == oid)) {
             Some(view) if view.is_view => view.oid,
             Some(table) if pg::relations::SHARED_TABLES.contains(&table.name) => 0,
-            _ => own,
+            _ => database_oid,
         };
         self.clear(Counter::ResetTime, scope);
         self.add(Counter::ResetTime, scope, now_us);
@@ -140,7 +140,7 @@ impl Counters {
     /// yet committed, so its counters are kept.
     pub fn prune(&self, catalog: &CatalogSnapshot) {
         let is_new = |oid: u32| pg::oids::table_of(oid).is_some_and(|id| id > catalog.highest_id());
-        let is_database = |oid: u32| catalog.databases().any(|known| oids::database(known.id) == oid);
+        let is_database = |oid: u32| catalog.databases().any(|database| oids::database(database.id) == oid);
         let contents = BTreeSet::from_iter(catalog.tables().map(|table| table.contents_id()));
         self.0.retain(|&(counter, oid), _| {
             if counter == Counter::LiveRows as u32 {
@@ -155,7 +155,9 @@ impl Counters {
 }
 
 fn is_function(catalog: &CatalogSnapshot, oid: u32) -> bool {
-    pg::oids::object_of(oid).and_then(|id| catalog.object(id)).is_some_and(|own| own.kind == pg::ObjectKind::Function)
+    pg::oids::object_of(oid)
+        .and_then(|id| catalog.object(id))
+        .is_some_and(|object| object.kind == pg::ObjectKind::Function)
 }
 
 /// Sets [`Counter::ModifiedRows`] of an analysed table to zero on all gateways that answer.

@@ -20,8 +20,8 @@ struct SubtransactionCounts {
 
 impl SubtransactionCounts {
     fn add(&mut self, counter: Counter, oid: u32, count: u64) {
-        let own = self.counts.entry((counter, oid)).or_default();
-        *own = own.wrapping_add(count);
+        let count_entry = self.counts.entry((counter, oid)).or_default();
+        *count_entry = count_entry.wrapping_add(count);
     }
 
     /// As in PostgreSQL, TRUNCATE discards the counts of the rows that the transaction has written before.
@@ -120,12 +120,12 @@ impl SessionCounters {
     }
 
     /// Ends the subtransactions of all but the first `kept` savepoints.
-    pub fn end_subtransactions(&self, kept: usize, committed: bool) {
-        self.merge(&mut self.levels.lock(), kept, committed);
+    pub fn end_subtransactions(&self, depth: usize, committed: bool) {
+        self.merge(&mut self.levels.lock(), depth, committed);
     }
 
-    fn merge(&self, levels: &mut Vec<SubtransactionCounts>, kept: usize, committed: bool) {
-        while levels.len() > kept + 1
+    fn merge(&self, levels: &mut Vec<SubtransactionCounts>, depth: usize, committed: bool) {
+        while levels.len() > depth + 1
             && let Some(mut inner) = levels.pop()
             && let Some(outer) = levels.last_mut()
         {
@@ -145,7 +145,8 @@ impl SessionCounters {
         if !committed {
             level.roll_back(&self.node);
         }
-        for ((counter, oid), count) in level.counts.into_iter().filter(|((own, _), _)| *own != Counter::NetRows) {
+        for ((counter, oid), count) in level.counts.into_iter().filter(|((counter, _), _)| *counter != Counter::NetRows)
+        {
             self.node.add(counter, oid, count);
             if WRITES.contains(&counter) {
                 self.node.add(counter, self.database, count);

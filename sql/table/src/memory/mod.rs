@@ -127,10 +127,10 @@ impl ThreadUsage {
 /// Runs `compute` on this thread, and checks for memory and cancellation wherever the crate `pg` checks for interrupts.
 /// Fails with 53200 if the process would exceed its memory limit, and with 57014 once `stopped` is set.
 pub fn bounded<T>(stopped: Option<Arc<AtomicBool>>, compute: impl FnOnce() -> pg::Result<T>) -> pg::Result<T> {
-    let (account, mut known) = (Account::default(), ThreadUsage::now());
+    let (account, mut usage) = (Account::default(), ThreadUsage::now());
     let check = move |more: usize| {
         let now = ThreadUsage::now();
-        let grown = now.growth_since(std::mem::replace(&mut known, now));
+        let grown = now.growth_since(std::mem::replace(&mut usage, now));
         account.add(grown);
         let more = more.saturating_add(if grown < STEP_BYTES { 0 } else { grown as usize * UNSEEN_GROWTH });
         let is_stopped = stopped.as_ref().is_some_and(|stopped| stopped.load(Relaxed));

@@ -79,10 +79,10 @@ impl MemoryQueue {
             MemoryPressure::Critical => LEVEL_FOR.1,
         };
         match self.waiters.iter_mut().find(|(waiter, _)| *waiter == statement) {
-            Some((_, asked)) => *asked = now,
+            Some((_, asked_at)) => *asked_at = now,
             None => self.waiters.push_back((statement, now)),
         }
-        self.waiters.retain(|(_, asked)| now < *asked + SILENT_FOR);
+        self.waiters.retain(|(_, asked_at)| now < *asked_at + SILENT_FOR);
         let is_free = self.turn.as_ref().is_none_or(|turn| now >= turn.peak.1 + level_for);
         let is_next = is_free && self.waiters.pop_front_if(|(first, _)| *first == statement).is_some();
         if is_next {

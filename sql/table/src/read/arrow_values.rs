@@ -19,7 +19,7 @@ use pg::{Numeric, Value};
 const MAX_LABELS: usize = 32;
 
 /// Converts an Arrow column of the SQL type `of` to values.
-pub fn values_of(column: &ArrayRef, of: ColumnType) -> SqlResult<Vec<Value>> {
+pub fn values_of(column: &ArrayRef, column_type: ColumnType) -> SqlResult<Vec<Value>> {
     fn each<T>(cells: impl IntoIterator<Item = Option<T>>, value: impl Fn(T) -> Value) -> SqlResult<Vec<Value>> {
         Ok(cells.into_iter().map(|cell| cell.map_or(Value::Null, &value)).collect())
     }
@@ -30,11 +30,11 @@ pub fn values_of(column: &ArrayRef, of: ColumnType) -> SqlResult<Vec<Value>> {
         DataType::Decimal128(_, scale @ 0..) => each(column.as_primitive::<Decimal128Type>(), |mantissa| {
             Value::Numeric(Numeric::from_decimal(mantissa, scale.unsigned_abs().into()))
         }),
-        DataType::Utf8 if of.pg_type != PgType::Bpchar => {
+        DataType::Utf8 if column_type.pg_type != PgType::Bpchar => {
             each(column.as_string::<i32>(), |text| Value::Text(text.to_owned()))
         }
-        DataType::Binary if of.is_opaque() => opaque_values(column, of.pg_type),
-        _ => (0..column.len()).map(|row| values::value(&datum_at(column, row)?, of)).collect(),
+        DataType::Binary if column_type.is_opaque() => opaque_values(column, column_type.pg_type),
+        _ => (0..column.len()).map(|row| values::value(&datum_at(column, row)?, column_type)).collect(),
     }
 }
 
@@ -57,10 +57,13 @@ fn opaque_values(column: &ArrayRef, pg_type: PgType) -> SqlResult<Vec<Value>> {
 
 /// Builds one Arrow column from chunks of values. Fails with 0A000 for a numeric that the Arrow decimal type cannot
 /// hold.
-pub fn column_of(chunks: impl IntoIterator<Item = SqlResult<Vec<Value>>>, of: ColumnType) -> SqlResult<ArrayRef> {
-    let mut builder = ColumnBuilder::stored(of, 0);
+pub fn column_of(
+    chunks: impl IntoIterator<Item = SqlResult<Vec<Value>>>,
+    column_type: ColumnType,
+) -> SqlResult<ArrayRef> {
+    let mut builder = ColumnBuilder::stored(column_type, 0);
     for chunk in chunks {
-        chunk?.into_iter().try_for_each(|value| builder.push(&values::datum(value, of)?))?;
+        chunk?.into_iter().try_for_each(|value| builder.push(&values::datum(value, column_type)?))?;
     }
     Ok(builder.finish())
 }

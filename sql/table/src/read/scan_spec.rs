@@ -120,9 +120,9 @@ impl ScanSpec {
             if at < columns.len() { Ok(at) } else { Err(format!("a scan spec names column {at} of {}", columns.len())) }
         };
         let key = self.key.into_iter().map(position).collect::<Result<Vec<_>, _>>()?;
-        let wanted = self.wanted.into_iter().map(position).collect::<Result<Vec<_>, _>>()?;
+        let wanted_columns = self.wanted.into_iter().map(position).collect::<Result<Vec<_>, _>>()?;
         let hash_shards = u8::try_from(self.hash_shards).map_err(|_| "a scan spec has too many shards")?;
         let table = TableDescriptor { hash_shards, ..TableDescriptor::new(self.storage_id, "", columns, key) };
-        Ok(RowShape::new(&table, wanted))
+        Ok(RowShape::new(&table, wanted_columns))
     }
 }

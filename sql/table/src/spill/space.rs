@@ -141,7 +141,7 @@ impl SpillSpace {
     /// operators' memory itself and so needs no `Reservation`.
     pub fn try_grow(&self, bytes: usize) -> bool {
         let grown = |reserved: usize| {
-            reserved.checked_add(bytes).filter(|wanted| self.0.admits(bytes, |capacity| *wanted <= capacity))
+            reserved.checked_add(bytes).filter(|new_total| self.0.admits(bytes, |capacity| *new_total <= capacity))
         };
         self.0.reserved.fetch_update(Relaxed, Relaxed, grown).is_ok()
     }
@@ -185,21 +185,21 @@ impl Reservation {
     }
 
     fn resize_grant(&mut self, needed: usize) -> bool {
-        let Some(wanted) = needed.checked_next_multiple_of(self.floor) else { return false };
+        let Some(new_total) = needed.checked_next_multiple_of(self.floor) else { return false };
         let pool = &self.space.0;
         let mut reserved = pool.reserved.load(Relaxed);
         loop {
             let others = reserved - self.granted;
-            let fits = |capacity: usize| wanted <= capacity.saturating_sub(others) / 2;
-            if wanted > self.granted && !pool.admits(wanted - self.granted, fits) {
+            let fits = |capacity: usize| new_total <= capacity.saturating_sub(others) / 2;
+            if new_total > self.granted && !pool.admits(new_total - self.granted, fits) {
                 return false;
             }
-            match pool.reserved.compare_exchange_weak(reserved, others + wanted, Relaxed, Relaxed) {
+            match pool.reserved.compare_exchange_weak(reserved, others + new_total, Relaxed, Relaxed) {
                 Ok(_) => break,
                 Err(current) => reserved = current,
             }
         }
-        self.granted = wanted;
+        self.granted = new_total;
         true
     }
 

@@ -110,9 +110,9 @@ impl RowSample {
         let shares = members.iter().map(|&(_, summary, sample)| share_of(summary, sample));
         let (share, mut rows) = (shares.fold(MAX_INHERITED_ROWS / total as f64, f64::min), Vec::new());
         for (member, summary, sample) in members {
-            let (codec, kept) = (TableCodec::new(member), share / share_of(summary, sample));
+            let (codec, kept_share) = (TableCodec::new(member), share / share_of(summary, sample));
             let positions = Vec::from_iter(table.columns.iter().map(|column| member.position(&column.name)));
-            let is_kept = |at: usize| ((at + 1) as f64 * kept).ceil() > (at as f64 * kept).ceil();
+            let is_kept = |at: usize| ((at + 1) as f64 * kept_share).ceil() > (at as f64 * kept_share).ceil();
             for (_, (key, value)) in sample.rows().enumerate().filter(|(at, _)| is_kept(*at)) {
                 let row = codec.decode(key, &sample.bytes().slice_ref(value))?;
                 rows.push(positions.iter().map(|at| at.map_or(Datum::Null, |at| row[at].clone())).collect());
@@ -151,7 +151,7 @@ impl ObjectAnalysis {
         object: &Object,
         table: &Table,
         options: &AnalyzeOptions,
-        [own, inherited]: &[Option<RowSample>; 2],
+        [own_sample, inherited]: &[Option<RowSample>; 2],
     ) -> SqlResult<()> {
         let definition = Definition::compile(object, table, &options.catalog)?;
         let is_analysed = |at: &usize| {
@@ -170,7 +170,7 @@ impl ObjectAnalysis {
         }
         let analyze = |sample: &RowSample| definition.analyze(&sample.rows, sample.total, target, &options.format);
         let mut record = definition.empty_record();
-        record.own = own.as_ref().map(analyze).transpose()?;
+        record.own = own_sample.as_ref().map(analyze).transpose()?;
         record.inherited = inherited.as_ref().map(analyze).transpose()?;
         self.records.push((object.id, record));
         Ok(())

@@ -80,10 +80,10 @@ impl ColumnRecord {
         target: u32,
     ) -> SqlResult<Self> {
         let ranks = ranked(values, type_oid, collator)?;
-        let distinct = summary.map_or_else(|| ranks.distinct(rows), |known| known.distinct);
+        let distinct = summary.map_or_else(|| ranks.distinct(rows), |column_summary| column_summary.distinct);
         let mut found = Distribution::new(&ranks, rows, distinct, target);
-        found.null_share = summary.map_or(found.null_share, |known| known.null_share);
-        found.width = summary.map_or_else(|| average_width(values, type_oid), |known| known.width);
+        found.null_share = summary.map_or(found.null_share, |column_summary| column_summary.null_share);
+        found.width = summary.map_or_else(|| average_width(values, type_oid), |column_summary| column_summary.width);
         let mut distribution = for_type(&found, values, (type_oid, collator), rows, target)?;
         let mut listed = Vec::new();
         for number in distribution.common.iter_mut().chain(&mut distribution.bounds) {
@@ -106,8 +106,8 @@ impl ColumnRecord {
             ids.insert(table.visible().find(|(_, column)| column.id == self.number)?.1.id);
         } else {
             let index = indexes::of(table).find(|index| index.oid == self.index)?;
-            let own = index.on_expressions?;
-            let texts = own.keys.iter().map(|key| &key.expr).chain(&own.predicate);
+            let expression_index = index.on_expressions?;
+            let texts = expression_index.keys.iter().map(|key| &key.expr).chain(&expression_index.predicate);
             ids.extend(texts.flat_map(|text| table.read_by(text)).map(|at| table.columns[at].id));
             ids.extend(index.columns.iter().map(|column| column.number));
         }
@@ -159,19 +159,22 @@ pub(super) fn describe_columns(
     let mut all = Vec::new();
     for (at, column) in table.visible().filter(|(_, column)| names.is_empty() || names.contains(&column.name)) {
         let target = column_target(table, column).unwrap_or(default_target);
-        let known = summary.and_then(|summary| summary.columns.get(&column.id));
-        if target == 0 || (summary.is_some() && known.is_none()) {
+        let column_summary = summary.and_then(|summary| summary.columns.get(&column.id));
+        if target == 0 || (summary.is_some() && column_summary.is_none()) {
             continue;
         }
-        let of = column.column_type;
-        let sampled = sample.rows.iter().map(|row| values::value(&row[at], of)).collect::<SqlResult<Vec<_>>>();
+        let column_type = column.column_type;
+        let sampled = sample.rows.iter().map(|row| values::value(&row[at], column_type)).collect::<SqlResult<Vec<_>>>();
         // A descriptor has the collator only of a column whose keys need it.
-        let collator = match is_text_array(of.pg_type.oid()) {
-            true => Expression::computed(&quoted(&column.name), table).ok().and_then(|own| own.collator()),
+        let collator = match is_text_array(column_type.pg_type.oid()) {
+            true => {
+                Expression::computed(&quoted(&column.name), table).ok().and_then(|expression| expression.collator())
+            }
             false => column.collator,
         };
-        let order = (of.pg_type.oid(), collator);
-        let found = sampled.and_then(|sampled| ColumnRecord::new(&sampled, order, sample.total as f64, known, target));
+        let order = (column_type.pg_type.oid(), collator);
+        let found =
+            sampled.and_then(|sampled| ColumnRecord::new(&sampled, order, sample.total as f64, column_summary, target));
         if let Ok(found) = found {
             let found = ColumnRecord { number: column.id, inherited: summary.is_none(), ..found };
             all.push(found.with_type_versions(table));
@@ -196,9 +199,9 @@ impl IndexAnalysis {
     }
 
     fn new(table: &Table, index: &Index<'_>, default_target: Option<u32>) -> Option<Self> {
-        let own = index.on_expressions.filter(|own| own.public)?;
+        let expression_index = index.on_expressions.filter(|expression_index| expression_index.public)?;
         let mut keys = Vec::new();
-        for (at, (key, column)) in own.keys.iter().zip(&index.columns).enumerate() {
+        for (at, (key, column)) in expression_index.keys.iter().zip(&index.columns).enumerate() {
             if let Some(default) = default_target
                 && column.number == 0
                 && pg::ddl::collated_column(&key.expr).is_none()
@@ -210,7 +213,8 @@ impl IndexAnalysis {
         if keys.iter().all(|(_, _, target)| *target == 0) {
             keys.clear();
         }
-        let predicate = own.predicate.as_ref().map(|text| Expression::computed(text, table)).transpose().ok()?;
+        let predicate =
+            expression_index.predicate.as_ref().map(|text| Expression::computed(text, table)).transpose().ok()?;
         (predicate.is_some() || !keys.is_empty()).then_some(IndexAnalysis { oid: index.oid, predicate, keys })
     }
 
@@ -245,7 +249,7 @@ impl IndexAnalysis {
 /// Decodes a table's stored records, and returns those that are not void.
 fn valid_records(stored: &[u8], table: &Table) -> SqlResult<Vec<ColumnRecord>> {
     let TableRecord { mut columns } = record::record_of(stored)?;
-    columns.retain(|own| own.type_versions_in(table).as_ref() == Some(&own.type_versions));
+    columns.retain(|column| column.type_versions_in(table).as_ref() == Some(&column.type_versions));
     Ok(columns)
 }
 
@@ -279,12 +283,12 @@ pub(super) async fn update(txn: &Txn, table: &Table, mut columns: Vec<ColumnReco
     }
     // The sort is stable, so a new record precedes the one that it replaces.
     columns.sort_by_key(ColumnRecord::key);
-    columns.dedup_by_key(|own| own.key());
+    columns.dedup_by_key(|column| column.key());
     let mut bytes = 0;
-    for own in &mut columns {
-        bytes += own.encoded_len();
+    for column in &mut columns {
+        bytes += column.encoded_len();
         if bytes > MAX_STORED_BYTES {
-            own.distribution = own.distribution.without_lists();
+            column.distribution = column.distribution.without_lists();
         }
     }
     txn.put(key, record::versioned(&TableRecord { columns }))?;
@@ -309,8 +313,8 @@ pub async fn convert(client: &Client, old: &Table, new: u32, conversions: &[(u32
     let stored = txn.get_many(&[statistics_key(COLUMN_STATISTICS, old.storage_id)]).await?;
     let [Some(stored)] = &stored[..] else { return Ok(()) };
     let mut columns = valid_records(stored, old)?;
-    columns.retain_mut(|own| match conversions.iter().find(|(of, _)| *of == own.type_oid) {
-        Some((_, conversion)) => own.convert(conversion).is_ok(),
+    columns.retain_mut(|column| match conversions.iter().find(|(of, _)| *of == column.type_oid) {
+        Some((_, conversion)) => column.convert(conversion).is_ok(),
         None => true,
     });
     txn.put(statistics_key(COLUMN_STATISTICS, new), record::versioned(&TableRecord { columns }))?;
@@ -320,10 +324,10 @@ pub async fn convert(client: &Client, old: &Table, new: u32, conversions: &[(u32
 /// Converts a table's stored records for a copy of its database, in which each oid has become `new_oid(oid)`.
 pub fn renumbered(stored: &[u8], new_oid: &dyn Fn(u32) -> u32) -> SqlResult<Bytes> {
     let TableRecord { mut columns } = record::record_of(stored)?;
-    columns.retain_mut(|own| {
-        (own.index, own.type_oid) = (new_oid(own.index), new_oid(own.type_oid));
-        own.type_versions.iter_mut().step_by(2).for_each(|oid| *oid = new_oid(*oid as u32).into());
-        own.distribution.renumber_oids(own.type_oid, new_oid).is_some()
+    columns.retain_mut(|column| {
+        (column.index, column.type_oid) = (new_oid(column.index), new_oid(column.type_oid));
+        column.type_versions.iter_mut().step_by(2).for_each(|oid| *oid = new_oid(*oid as u32).into());
+        column.distribution.renumber_oids(column.type_oid, new_oid).is_some()
     });
     Ok(record::versioned(&TableRecord { columns }))
 }

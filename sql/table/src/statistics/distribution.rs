@@ -18,20 +18,20 @@ pub(super) const MAX_VALUE_BYTES: usize = 1024;
 pub(super) const MAX_LIST_BYTES: usize = 128 << 10;
 
 /// Returns whether the type is an array of texts that sort by their collation.
-pub(super) fn is_text_array(of: u32) -> bool {
-    matches!(pg::types::below_domains(of, -1).0, oid::TEXT_ARRAY | oid::VARCHAR_ARRAY)
+pub(super) fn is_text_array(type_oid: u32) -> bool {
+    matches!(pg::types::below_domains(type_oid, -1).0, oid::TEXT_ARRAY | oid::VARCHAR_ARRAY)
 }
 
 /// Returns the bytes by which a value of the ordered type `of` sorts. The value must not be NULL.
-pub(super) fn sort_key(value: &Value, of: u32, collator: Option<Collator>) -> pg::Result<Vec<u8>> {
+pub(super) fn sort_key(value: &Value, type_oid: u32, collator: Option<Collator>) -> pg::Result<Vec<u8>> {
     match (value, collator) {
         (Value::Text(text), Some(collator)) => Ok(collator.key(text)),
-        (Value::Array(array), Some(collator)) if is_text_array(of) => {
+        (Value::Array(array), Some(collator)) if is_text_array(type_oid) => {
             let key = |item: &Option<Value>| Some(Value::Bytea(collator.key(item.as_ref()?.as_str()?)));
             let keys = Array { dims: array.dims.clone(), values: array.values.iter().map(key).collect() };
             pg::eval::stored_sort_key(oid::BYTEA_ARRAY, &Value::Array(Box::new(keys)))
         }
-        _ => pg::eval::stored_sort_key(of, value),
+        _ => pg::eval::stored_sort_key(type_oid, value),
     }
 }
 
@@ -161,10 +161,11 @@ pub struct ElementDistribution {
 impl Distribution {
     /// Replaces the oids within the listed values and elements, for a copy of the database in which the values have the
     /// type `of`. Returns `None` if a value is not of that type.
-    pub(super) fn renumber_oids(&mut self, of: u32, new_oid: &dyn Fn(u32) -> u32) -> Option<()> {
-        self.values.iter_mut().try_for_each(|value| pg::embedded_oids::renumber(of, value, new_oid))?;
+    pub(super) fn renumber_oids(&mut self, type_oid: u32, new_oid: &dyn Fn(u32) -> u32) -> Option<()> {
+        self.values.iter_mut().try_for_each(|value| pg::embedded_oids::renumber(type_oid, value, new_oid))?;
         let mut elements = self.elements.iter_mut().flat_map(|elements| &mut elements.values);
-        elements.try_for_each(|value| pg::embedded_oids::renumber(super::elements::element_type(of)?, value, new_oid))
+        elements
+            .try_for_each(|value| pg::embedded_oids::renumber(super::elements::element_type(type_oid)?, value, new_oid))
     }
 
     /// Describes a sample from a table with `rows` rows and `distinct` values, in lists of about `target` values at

@@ -18,9 +18,9 @@ const MIN_COUNT_PER_ERROR: usize = 9;
 
 /// Returns the type of the elements that are counted in values of the type `of`. `None` if it has no elements, or if
 /// they cannot be both sorted and hashed.
-pub fn element_type(of: u32) -> Option<u32> {
+pub fn element_type(type_oid: u32) -> Option<u32> {
     const WITHOUT_HASH: [u32; 5] = [oid::BIT, oid::VARBIT, oid::MONEY, oid::TSVECTOR, oid::TSQUERY];
-    match pg::types::below_domains(of, -1).0 {
+    match pg::types::below_domains(type_oid, -1).0 {
         oid::TSVECTOR => Some(oid::TEXT),
         oid::INT2VECTOR | oid::OIDVECTOR => None,
         base => {
@@ -55,8 +55,8 @@ struct ElementCounter {
 
 impl ElementCounter {
     /// Creates a counter that finds the `wanted` most common elements, if their frequencies follow Zipf's law.
-    fn new(wanted: usize) -> Self {
-        let bucket_width = (wanted * 1000 / 7).max(1);
+    fn new(target_count: usize) -> Self {
+        let bucket_width = (target_count * 1000 / 7).max(1);
         ElementCounter { tallies: BTreeMap::new(), bucket_width, row_counts: Vec::new(), total: 0 }
     }
 
@@ -79,12 +79,12 @@ impl ElementCounter {
     }
 
     /// Returns the `wanted` most common elements at most, in the order of their sort keys.
-    fn most_common(&self, wanted: usize) -> Vec<&Tally> {
+    fn most_common(&self, target_count: usize) -> Vec<&Tally> {
         let (cutoff, mut bytes) = (MIN_COUNT_PER_ERROR * self.total / self.bucket_width, 0);
         let listable = self.tallies.iter().filter(|(key, tally)| tally.rows > cutoff && key.len() <= MAX_VALUE_BYTES);
         let mut common = Vec::from_iter(listable);
         common.sort_by_key(|(_, tally)| Reverse(tally.rows));
-        common.truncate(wanted);
+        common.truncate(target_count);
         common.retain(|(key, _)| {
             bytes += key.len();
             bytes <= MAX_LIST_BYTES
@@ -106,10 +106,15 @@ impl ElementCounter {
 impl ElementDistribution {
     /// Describes the elements of sampled `values` of the type `of`. Returns `None` if the type has no
     /// [`element_type`], or if all values are NULL.
-    pub(super) fn new(values: &[Value], of: u32, collator: Option<Collator>, target: u32) -> SqlResult<Option<Self>> {
-        let Some(element) = element_type(of) else { return Ok(None) };
-        let wanted = target as usize * ELEMENTS_PER_TARGET;
-        let (mut counter, mut with_nulls, mut are_arrays) = (ElementCounter::new(wanted), 0, false);
+    pub(super) fn new(
+        values: &[Value],
+        type_oid: u32,
+        collator: Option<Collator>,
+        target: u32,
+    ) -> SqlResult<Option<Self>> {
+        let Some(element) = element_type(type_oid) else { return Ok(None) };
+        let target_count = target as usize * ELEMENTS_PER_TARGET;
+        let (mut counter, mut with_nulls, mut are_arrays) = (ElementCounter::new(target_count), 0, false);
         for value in values {
             let mut elements = Vec::new();
             match value {
@@ -133,7 +138,7 @@ impl ElementDistribution {
         if counter.row_counts.is_empty() {
             return Ok(None);
         }
-        let common = counter.most_common(wanted);
+        let common = counter.most_common(target_count);
         let mut counts = Vec::from_iter(common.iter().map(|tally| tally.rows));
         if let (Some(least), Some(greatest)) = (counts.iter().copied().min(), counts.iter().copied().max()) {
             counts.extend([least, greatest].into_iter().chain(are_arrays.then_some(with_nulls)));

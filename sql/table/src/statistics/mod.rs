@@ -153,13 +153,13 @@ impl TableStatistics {
     /// Returns the sample's values of the table's column at position `at`, or `None` if the sample does not decode.
     pub fn sample_column(&self, table: &Table, at: usize) -> Option<SampleColumn> {
         let ColumnDescriptor { id, column_type, .. } = table.columns[at];
-        if let Some(known) = self.values.lock().get(&(id, column_type)) {
-            return Some(Arc::clone(known));
+        if let Some(cached) = self.values.lock().get(&(id, column_type)) {
+            return Some(Arc::clone(cached));
         }
         let (codec, mut row) = (TableCodec::new(table), vec![Datum::Null; table.columns.len()]);
-        let wanted = Vec::from_iter((0..row.len()).map(|position| position == at));
+        let wanted_columns = Vec::from_iter((0..row.len()).map(|position| position == at));
         let column = self.sample.rows().map(|(key, value)| {
-            codec.decode_into(key, StoredValue::Lent(value), Some(&wanted), &mut row).ok()?;
+            codec.decode_into(key, StoredValue::Lent(value), Some(&wanted_columns), &mut row).ok()?;
             values::value(&std::mem::take(&mut row[at]), column_type).ok()
         });
         let column = column.collect::<Option<SampleColumn>>()?;
@@ -202,10 +202,14 @@ struct CacheEntry {
 
 impl CacheEntry {
     fn bytes(&self) -> usize {
-        let objects = self.statistics.iter().flat_map(|known| known.objects.iter()).map(CachedObject::bytes);
+        let objects = self.statistics.iter().flat_map(|statistics| statistics.objects.iter()).map(CachedObject::bytes);
         ENTRY_BYTES
             + objects.sum::<usize>()
-            + self.statistics.as_ref().filter(|known| known.drawn > 0).map_or(0, |known| known.sample.bytes().len())
+            + self
+                .statistics
+                .as_ref()
+                .filter(|statistics| statistics.drawn > 0)
+                .map_or(0, |statistics| statistics.sample.bytes().len())
     }
 }
 
@@ -275,7 +279,7 @@ pub async fn summaries(client: &Client) -> SqlResult<BTreeMap<u32, Summary>> {
 fn narrow_columns(table: &Table, summary: &Summary) -> Vec<usize> {
     let is_narrow = |(_, column): &(usize, &ColumnDescriptor)| {
         summary.rows >= BLOCKS_FROM_ROWS
-            && summary.columns.get(&column.id).is_some_and(|known| known.width <= NARROW_BYTES)
+            && summary.columns.get(&column.id).is_some_and(|column_summary| column_summary.width <= NARROW_BYTES)
     };
     table.visible().filter(is_narrow).map(|(at, _)| at).collect()
 }
@@ -349,7 +353,7 @@ impl Statistics {
         let (now, changes) = (self.clock.now(), self.counters.get(Counter::Unanalysed, pg::oids::oid_of(table.id)));
         let mut cache = self.cache.lock();
         let entry = cache.entries.get_mut(&table.storage_id).filter(|entry| now.since(entry.read_at) < CACHED_FOR)?;
-        let rows = entry.statistics.as_ref().map_or(0, |known| known.summary.rows);
+        let rows = entry.statistics.as_ref().map_or(0, |statistics| statistics.summary.rows);
         if changes >= rows.max(LEAST_ROWS) {
             let net_rows = self.net_rows(table);
             let added = u64::try_from(net_rows.wrapping_sub(entry.net_rows).cast_signed()).unwrap_or(0).min(changes);
@@ -368,8 +372,8 @@ impl Statistics {
     /// Returns a table's statistics for planning. A table that was never analysed has none, or only a row count. The
     /// same `Arc` is returned as long as the statistics are unchanged.
     pub async fn of_table(&self, table: &Table) -> SqlResult<Option<Arc<TableStatistics>>> {
-        if let Some(known) = self.cached(table) {
-            return Ok(known);
+        if let Some(cached) = self.cached(table) {
+            return Ok(cached);
         }
         let stored = read(&self.client, table.storage_id).await?;
         if stored.is_none() {
@@ -381,7 +385,8 @@ impl Statistics {
 
     fn remember(&self, table: &Table, stored: Option<TableStatistics>) {
         let (read_at, net_rows) = (self.clock.now(), stored.as_ref().map_or(0, |_| self.net_rows(table)));
-        let analysed_us = |known: Option<&TableStatistics>| known.map_or(0, |known| known.summary.analysed_us);
+        let analysed_us =
+            |statistics: Option<&TableStatistics>| statistics.map_or(0, |statistics| statistics.summary.analysed_us);
         let cache = &mut *self.cache.lock();
         if let Some(entry) = cache.entries.get_mut(&table.storage_id)
             && analysed_us(entry.statistics.as_deref()) == analysed_us(stored.as_ref())
@@ -437,15 +442,16 @@ impl Statistics {
 
     /// Describes the columns of a table together with its descendants, from their stored samples.
     pub async fn analyze_hierarchy(&self, table: &Table, options: &AnalyzeOptions) -> SqlResult<()> {
-        let (members, mut known) = (options.catalog.visible_descendants(table.id), Vec::new());
+        let (members, mut summaries) = (options.catalog.visible_descendants(table.id), Vec::new());
         if members.len() <= 1 {
             return Ok(());
         }
         for member in members {
             let stored = read(&self.client, member.storage_id).await?;
-            known.extend(stored.map(|stored| (member, stored)));
+            summaries.extend(stored.map(|stored| (member, stored)));
         }
-        let members = Vec::from_iter(known.iter().map(|(member, stored)| (*member, &stored.summary, &stored.sample)));
+        let members =
+            Vec::from_iter(summaries.iter().map(|(member, stored)| (*member, &stored.summary, &stored.sample)));
         let Some(sample) = RowSample::of_stored(table, &members)? else { return Ok(()) };
         let columns = column::describe_columns(table, &sample, None, &options.columns, options.target);
         let txn = self.client.begin().await?;
@@ -567,13 +573,16 @@ impl Statistics {
 
     async fn analyze_if_stale(self: &Arc<Self>, table: &Table, changes: u64, catalog: &LeasedCatalog) -> SqlResult<()> {
         let Some(beyond) = changes.checked_sub(LEAST_CHANGES) else { return Ok(()) };
-        let is_stale = self.of_table(table).await?.is_none_or(|known| beyond >= known.summary.rows / 10);
+        let is_stale = self.of_table(table).await?.is_none_or(|statistics| beyond >= statistics.summary.rows / 10);
         if !is_stale {
             return Ok(());
         }
         let current = catalog.current();
         // Expressions are compiled in the catalog of their database, and with its types.
-        let home = current.databases().map(|database| catalog.of(database.id)).find(|own| own.has(table.id));
+        let home = current
+            .databases()
+            .map(|database| catalog.of(database.id))
+            .find(|database_catalog| database_catalog.has(table.id));
         let home = home.unwrap_or(current);
         let Some(table) = home.by_id(table.id).cloned() else { return Ok(()) };
         let (statistics, database) = (Arc::clone(self), home.searched().database);

@@ -221,9 +221,12 @@ mod tests {
     #[test]
     fn each_set_of_keys_is_counted_and_tested_for_dependencies() {
         let found = MultivariateStatistics::new(&remainders(&[4, 2, 3]), 1200, ALL, 100);
-        let counts = Vec::from_iter(found.distinct.iter().map(|own| (own.keys.clone(), own.count)));
+        let counts = Vec::from_iter(found.distinct.iter().map(|distinct| (distinct.keys.clone(), distinct.count)));
         assert_eq!(counts, [(vec![0, 1], 4.0), (vec![0, 2], 12.0), (vec![1, 2], 6.0), (vec![0, 1, 2], 12.0)]);
-        let dependencies = found.dependencies.iter().map(|own| (own.determinant.clone(), own.dependent, own.degree));
+        let dependencies = found
+            .dependencies
+            .iter()
+            .map(|dependency| (dependency.determinant.clone(), dependency.dependent, dependency.degree));
         assert_eq!(Vec::from_iter(dependencies), [(vec![0], 1, 1.0), (vec![0, 2], 1, 1.0)]);
     }
 

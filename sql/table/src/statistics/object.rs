@@ -30,12 +30,12 @@ pub fn column_target(table: &TableDescriptor, column: &ColumnDescriptor) -> Opti
 }
 
 /// Ranks values of the type `of`. All values of a type without an order get the same rank.
-pub(super) fn ranked(values: &[Value], of: u32, collator: Option<Collator>) -> SqlResult<RankedValues> {
-    let is_ordered = pg::keys::is_ordered(of);
+pub(super) fn ranked(values: &[Value], type_oid: u32, collator: Option<Collator>) -> SqlResult<RankedValues> {
+    let is_ordered = pg::keys::is_ordered(type_oid);
     let key = |value: &Value| match value {
         Value::Null => Ok(None),
         _ if !is_ordered => Ok(Some(Vec::new())),
-        _ => sort_key(value, of, collator).map(Some),
+        _ => sort_key(value, type_oid, collator).map(Some),
     };
     Ok(RankedValues::new(&values.iter().map(key).collect::<pg::Result<Vec<_>>>()?))
 }
@@ -46,29 +46,29 @@ pub(super) fn ranked(values: &[Value], of: u32, collator: Option<Collator>) -> S
 pub(super) fn for_type(
     found: &Distribution,
     values: &[Value],
-    (of, collator): (u32, Option<Collator>),
+    (type_oid, collator): (u32, Option<Collator>),
     rows: f64,
     target: u32,
 ) -> SqlResult<Distribution> {
-    let base = pg::types::below_domains(of, -1).0;
+    let base = pg::types::below_domains(type_oid, -1).0;
     let is_range = pg::types::row(base).is_some_and(|row| matches!(row.kind, b'r' | b'm'));
     let whole = if is_range || base == pg::oid::TSVECTOR {
         Distribution { distinct: rows * (1.0 - found.null_share), ..found.without_lists() }
-    } else if pg::keys::is_ordered(of) {
+    } else if pg::keys::is_ordered(type_oid) {
         found.clone()
     } else {
         Distribution { distinct: 0.0, ..found.without_lists() }
     };
-    Ok(Distribution { elements: ElementDistribution::new(values, of, collator, target)?, ..whole })
+    Ok(Distribution { elements: ElementDistribution::new(values, type_oid, collator, target)?, ..whole })
 }
 
 /// Returns the average size in bytes of the values of the type `of`, with their length headers.
-pub(super) fn average_width(values: &[Value], of: u32) -> u32 {
+pub(super) fn average_width(values: &[Value], type_oid: u32) -> u32 {
     const HEADER_BYTES: usize = 4;
-    if let Some(fixed) = pg::types::row(of).and_then(|row| u32::try_from(row.len).ok()) {
+    if let Some(fixed) = pg::types::row(type_oid).and_then(|row| u32::try_from(row.len).ok()) {
         return fixed;
     }
-    let sizes = values.iter().filter(|value| !value.is_null()).filter_map(|value| pg::io::send(of, value).ok());
+    let sizes = values.iter().filter(|value| !value.is_null()).filter_map(|value| pg::io::send(type_oid, value).ok());
     let (count, bytes) =
         sizes.fold((0, 0), |(count, bytes), sent| (count + 1_usize, bytes + sent.len() + HEADER_BYTES));
     (bytes / count.max(1)) as u32
@@ -156,12 +156,12 @@ impl Definition {
         }
         let mut data = MultivariateStatistics::new(&all_ranks, rows, self.kinds, target);
         for (at, key) in self.keys.iter().enumerate() {
-            let of = key.gives().pg_type.oid();
-            data.keys[at] = for_type(&data.keys[at], &all_values[at], (of, key.collator()), rows as f64, target)?;
+            let type_oid = key.gives().pg_type.oid();
+            data.keys[at] = for_type(&data.keys[at], &all_values[at], (type_oid, key.collator()), rows as f64, target)?;
             let listed = data.renumber(at).into_iter().map(|rank| all_ranks[at].first_rows[rank as usize]);
             data.keys[at].values =
-                listed.map(|row| pg::io::send(of, &all_values[at][row])).collect::<pg::Result<_>>()?;
-            data.keys[at].width = average_width(&all_values[at], of);
+                listed.map(|row| pg::io::send(type_oid, &all_values[at][row])).collect::<pg::Result<_>>()?;
+            data.keys[at].width = average_width(&all_values[at], type_oid);
         }
         Ok(data)
     }
@@ -239,8 +239,8 @@ impl CachedObject {
     ) -> Option<Arc<ObjectStatistics>> {
         let object = catalog.object(self.id)?;
         let versions = (table.version, object.version);
-        if let Some((_, known)) = self.decoded.lock().as_ref().filter(|(known, _)| *known == versions) {
-            return known[usize::from(inherited)].clone();
+        if let Some((_, cached)) = self.decoded.lock().as_ref().filter(|(candidate, _)| *candidate == versions) {
+            return cached[usize::from(inherited)].clone();
         }
         let definition = Definition::compile(object, table, catalog).ok();
         let both = [false, true].map(|inherited| definition.as_ref()?.decode(&self.record, inherited).map(Arc::new));

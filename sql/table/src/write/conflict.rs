@@ -42,9 +42,9 @@ impl Arbiters {
             BTreeSet::from_iter(positions.map(|at| table.columns[at].name.clone()))
         };
         let chosen = named.indexes.iter().filter(|index| is_named(&index.name));
-        let mut wanted =
+        let mut key_columns =
             Vec::from_iter(chosen.map(|index| columns(named, &mut index.columns.iter().map(|key| key.at))));
-        wanted.extend(
+        key_columns.extend(
             named
                 .primary_key
                 .iter()
@@ -54,7 +54,7 @@ impl Arbiters {
         let by_name = names.is_none() || named.id == table.id;
         let matches = |name: &String, positions: &mut dyn Iterator<Item = usize>| match by_name {
             true => is_named(name),
-            false => wanted.contains(&columns(table, positions)),
+            false => key_columns.contains(&columns(table, positions)),
         };
         let plain = table
             .indexes
@@ -65,7 +65,8 @@ impl Arbiters {
             false => named.expression_indexes.iter().any(|other| is_named(&other.name) && other.is_like(index)),
         });
         let exclusions = || table.exclusions().filter(|(index, _)| by_name && is_named(&index.name));
-        let deferrable = exclusions().filter(|(_, own)| own.deferral != Deferral::Never).map(|(index, _)| index.id);
+        let deferrable =
+            exclusions().filter(|(_, exclusion)| exclusion.deferral != Deferral::Never).map(|(index, _)| index.id);
         let deferrable =
             plain.clone().filter(|index| index.is_deferrable()).map(|index| index.id).chain(deferrable).min();
         let is_earlier = |id: &u32| deferrable.is_none_or(|first| *id < first);
@@ -147,24 +148,24 @@ impl ConflictSearch<'_> {
         let probed = Vec::from_iter(indirect.flat_map(|(_, keys)| keys).cloned());
         let answers = self.txn.lock_rows(&probed, &self.request(RowLockMode::Probe, OnLocked::Skip)).await?;
         let probes = BTreeMap::from_iter(probed.into_iter().zip(answers));
-        let (mut wanted, mut entries) = (Vec::new(), Vec::new());
+        let (mut lookups, mut entries) = (Vec::new(), Vec::new());
         for (target, keys) in rows {
             let mut answers = keys.iter().filter_map(|key| Some((key, probes.get(key)?)));
             match answers.find(|(_, row)| row.skipped || row.value.is_some()) {
                 Some((key, row @ LockedRow { value: Some(value), skipped: false, .. })) => match target.index_of(key) {
                     Some(index) => {
-                        wanted.push((index.row_key(key, value)?, self.mode));
+                        lookups.push((index.row_key(key, value)?, self.mode));
                         entries.push((key.clone(), row.clone()));
                     }
                     None if self.mode == RowLockMode::Probe => entries.push((key.clone(), row.clone())),
-                    None => wanted.push((key.clone(), self.mode)),
+                    None => lookups.push((key.clone(), self.mode)),
                 },
                 Some(_) => break,
-                None => wanted.extend(keys.iter().map(|key| (key.clone(), self.reserving_mode()))),
+                None => lookups.extend(keys.iter().map(|key| (key.clone(), self.reserving_mode()))),
             }
         }
-        let locked = self.locking.lock_free_prefix(self.txn, &wanted, true).await?;
-        let answers = wanted
+        let locked = self.locking.lock_free_prefix(self.txn, &lookups, true).await?;
+        let answers = lookups
             .into_iter()
             .zip(locked)
             .filter(|((_, mode), row)| *mode != RowLockMode::Probe || row.value.is_some());

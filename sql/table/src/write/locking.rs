@@ -132,14 +132,14 @@ impl RowLocking {
     pub async fn lock_free_prefix(
         &self,
         txn: &Txn,
-        mut wanted: &[(Bytes, RowLockMode)],
+        mut requests: &[(Bytes, RowLockMode)],
         absent: bool,
     ) -> SqlResult<Vec<LockedRow>> {
         loop {
-            let (place, mut rows) = (txn.lock_place(), vec![LockedRow::default(); wanted.len()]);
-            for mode in BTreeSet::from_iter(wanted.iter().map(|(_, mode)| *mode)) {
-                let positions = || (0..wanted.len()).filter(move |at| wanted[*at].1 == mode);
-                let keys = Vec::from_iter(positions().map(|at| wanted[at].0.clone()));
+            let (place, mut rows) = (txn.lock_place(), vec![LockedRow::default(); requests.len()]);
+            for mode in BTreeSet::from_iter(requests.iter().map(|(_, mode)| *mode)) {
+                let positions = || (0..requests.len()).filter(move |at| requests[*at].1 == mode);
+                let keys = Vec::from_iter(positions().map(|at| requests[at].0.clone()));
                 let locked = txn.lock_rows(&keys, &RowLock { absent, ..self.request(mode, OnLocked::Skip) }).await?;
                 positions().zip(locked).for_each(|(at, row)| rows[at] = row);
             }
@@ -149,7 +149,7 @@ impl RowLocking {
                 return Ok(rows);
             }
             txn.restore_locks(place).await;
-            wanted = &wanted[..free];
+            requests = &requests[..free];
         }
     }
 
@@ -158,7 +158,7 @@ impl RowLocking {
     pub async fn lock_and_read(&self, txn: &Txn, key: &Bytes, mode: RowLockMode) -> SqlResult<Option<Bytes>> {
         if txn.has_spilled()
             || txn.holds_row(key, RowLockMode::KeyShare)
-            || txn.own_change(key).is_some_and(|own| own != OwnChange::None)
+            || txn.own_change(key).is_some_and(|change| change != OwnChange::None)
         {
             return Ok(None);
         }

@@ -136,7 +136,7 @@ mod tests {
     }
 
     fn steps(old: &[Row], new: &[Row]) -> Vec<Step> {
-        let only = |own: &Row, other: &Row| own.iter().filter(|key| !other.contains(key)).cloned().collect();
+        let only = |row: &Row, other: &Row| row.iter().filter(|key| !other.contains(key)).cloned().collect();
         let changes = old.iter().zip(new).map(|(old, new)| KeyChanges {
             freed: only(old, new),
             taken: only(new, old),

@@ -141,7 +141,7 @@ impl ChangeRecorder {
             changed.extend(state.initial.publication_changes(catalog));
             // The commit may note the initial row filter of a table, which ALTER TABLE has rewritten or dropped by now.
             let members = state.initial.of_kind(ObjectKind::PublishedTable);
-            changed.extend(members.filter(|own| catalog.object(own.id) != Some(own)).map(|own| own.id));
+            changed.extend(members.filter(|member| catalog.object(member.id) != Some(member)).map(|member| member.id));
         }
         (state.catalog, state.changed, state.is_noted) = (Arc::clone(catalog), changed, false);
         state.places.retain(|_, place| *place == Some(RecordPlace::History));
@@ -167,7 +167,8 @@ impl ChangeRecorder {
         }
         let with_histories = state.places.iter().filter(|(_, place)| **place == Some(RecordPlace::History));
         let tables = with_histories.filter_map(|(id, _)| committed.by_id(*id));
-        let unpublished = Vec::from_iter(tables.filter(|own| !committed.publishes(own.id)).map(|own| own.storage_id));
+        let unpublished =
+            Vec::from_iter(tables.filter(|table| !committed.publishes(table.id)).map(|table| table.storage_id));
         if unpublished.is_empty() { Ok(()) } else { state.write_note(txn, BEFORE_ALL, Note::Unpublished(unpublished)) }
     }
 
@@ -268,7 +269,7 @@ fn changed_ids(changes: &CatalogChanges) -> Vec<u32> {
 /// Returns the notes that give a decoder the definitions with these ids, as `catalog` has or lacks them.
 fn definition_notes(catalog: &CatalogSnapshot, ids: &[u32]) -> Vec<Note> {
     let is_short = |id: &u32| {
-        catalog.object(*id).is_none_or(|own| own.statements.iter().map(String::len).sum::<usize>() < NOTE_BYTES)
+        catalog.object(*id).is_none_or(|object| object.statements.iter().map(String::len).sum::<usize>() < NOTE_BYTES)
     };
     let note = |ids: &[u32]| {
         Note::Definitions(Definitions {
@@ -309,12 +310,12 @@ impl State {
         if self.changed.is_empty() && self.noted.0.is_none() {
             return Ok(());
         }
-        let (catalog, (before, known)) = (Arc::clone(&self.catalog), self.noted.0.clone().unwrap_or_default());
+        let (catalog, (before, noted)) = (Arc::clone(&self.catalog), self.noted.0.clone().unwrap_or_default());
         let entry = |catalog: &CatalogSnapshot, id: u32| {
             (catalog.by_id(id).map(Arc::as_ptr), catalog.object(id).map(Arc::as_ptr))
         };
-        let ids = BTreeSet::from_iter(known.iter().chain(&self.changed).copied());
-        let is_stale = |id: &u32| !known.contains(id) || entry(&before, *id) != entry(&catalog, *id);
+        let ids = BTreeSet::from_iter(noted.iter().chain(&self.changed).copied());
+        let is_stale = |id: &u32| !noted.contains(id) || entry(&before, *id) != entry(&catalog, *id);
         for note in definition_notes(&catalog, &Vec::from_iter(ids.iter().copied().filter(is_stale))) {
             let sequence = self.take_sequence();
             self.write_note(txn, sequence, note)?;

@@ -69,7 +69,8 @@ impl NewVersion {
 
     /// Returns whether the row may need a key that a later row of its statement frees, here or on a subscriber.
     pub fn takes_keys(&self) -> bool {
-        self.unique_keys().next().is_some() || self.update.as_ref().is_some_and(|own| !own.keys.exclusions.is_empty())
+        self.unique_keys().next().is_some()
+            || self.update.as_ref().is_some_and(|update| !update.keys.exclusions.is_empty())
     }
 }
 

@@ -206,12 +206,12 @@ impl Target {
         if let Some(index) = self.index_of(key) {
             return match index.values(key) {
                 Ok(values) if let Some(labels) = index.labels() => {
-                    let shown = |(value, (_, column)): (&Datum, &(usize, crate::codec::key::KeyColumn))| {
+                    let format_value = |(value, (_, column)): (&Datum, &(usize, crate::codec::key::KeyColumn))| {
                         let mut out = String::new();
                         text::format(value, column.pg_type.plain(), &FormatSettings::default(), &mut out);
                         if value.is_null() { "null".to_owned() } else { out }
                     };
-                    let values: Vec<String> = values.iter().zip(index.form().columns()).map(shown).collect();
+                    let values: Vec<String> = values.iter().zip(index.form().columns()).map(format_value).collect();
                     let detail = format!("Key ({})=({}) already exists.", labels.join(", "), values.join(", "));
                     violated(&self.table, &index.descriptor.name, &[]).with_detail(detail)
                 }
@@ -237,8 +237,11 @@ fn conditions(table: &Table) -> (Vec<Check>, Option<Check>) {
         return (Vec::new(), None);
     }
     Arc::unwrap_or_clone(COMPILED.get(table, || {
-        let bound = table.family.partition.as_ref().map(|own| CheckDescriptor::unnamed(own.constraint.clone()));
-        (table.checks.iter().map(|check| Check::new(table, check)).collect(), bound.map(|own| Check::new(table, &own)))
+        let bound = table.family.partition.as_ref().map(|member| CheckDescriptor::unnamed(member.constraint.clone()));
+        (
+            table.checks.iter().map(|check| Check::new(table, check)).collect(),
+            bound.map(|expression| Check::new(table, &expression)),
+        )
     }))
 }
 

@@ -55,11 +55,11 @@ impl RegionChanger {
     /// Compares the replicas of every region that has a leader, once.
     pub async fn verify_all(&self) -> Comparison {
         let mut comparison = Comparison::default();
-        for (n, led) in self.led().iter().enumerate() {
+        for (n, led_region) in self.led().iter().enumerate() {
             // Derive the ids of the consistency checks from the time, so that they differ from those of the previous
             // call.
-            let hashes = self.verify_one(led, self.world.now().as_micros() as u64 + n as u64).await;
-            comparison.compared += usize::from(hashes.len() == led.region.peers.len());
+            let hashes = self.verify_one(led_region, self.world.now().as_micros() as u64 + n as u64).await;
+            comparison.compared += usize::from(hashes.len() == led_region.region.peers.len());
             comparison.found.extend(compare(&hashes));
         }
         comparison

@@ -86,9 +86,9 @@ struct ElementLifetime {
 pub fn check(history: &History) -> Result<(), String> {
     let lives: BTreeMap<u64, ElementLifetime> =
         history.added.iter().map(|(element, span)| (*element, life(history, *element, *span))).collect();
-    for look in &history.looks {
-        let (span, seen, answered) = (look.span, &look.seen, look.answered());
-        for element in seen.union(&look.journal) {
+    for observation in &history.looks {
+        let (span, seen, answered) = (observation.span, &observation.seen, observation.answered());
+        for element in seen.union(&observation.journal) {
             if history.refused.contains(element) {
                 return Err(format!("a look at {:?} saw {element}, whose adding was refused", span.called));
             }
@@ -101,7 +101,7 @@ pub fn check(history: &History) -> Result<(), String> {
             }
         }
         let missing = |(element, life): &(&u64, &ElementLifetime)| {
-            let came = life.from < span.called || (!life.with_emptying && look.journal.contains(element));
+            let came = life.from < span.called || (!life.with_emptying && observation.journal.contains(element));
             came && answered < life.shaky && !seen.contains(element)
         };
         if let Some((element, life)) = lives.iter().find(missing) {
@@ -115,7 +115,11 @@ pub fn check(history: &History) -> Result<(), String> {
 }
 
 fn life(history: &History, element: u64, span: Span) -> ElementLifetime {
-    let before = history.looks.iter().filter(|look| look.was_before(element)).map(|look| look.span.called);
+    let before = history
+        .looks
+        .iter()
+        .filter(|observation| observation.was_before(element))
+        .map(|observation| observation.span.called);
     // An unanswered insert may never take effect, or may do so after any clear.
     let from = span.answered.filter(|_| !history.refused.contains(&element)).unwrap_or(Duration::MAX);
     let after = before.chain([span.called]).max().unwrap_or_default();

@@ -22,7 +22,7 @@ pub fn check(increments: &[Increment], end: u64) -> Result<(), String> {
         _ => None,
     };
     let mut answered: Vec<(Duration, Duration, u64)> = increments.iter().filter_map(done).collect();
-    let unknown = increments.iter().filter(|one| one.answered.is_none()).count() as u64;
+    let unknown = increments.iter().filter(|increment| increment.answered.is_none()).count() as u64;
     let values: BTreeSet<u64> = answered.iter().map(|(_, _, value)| *value).collect();
     if values.len() != answered.len() {
         return Err(format!("{} increments saw only {} different values", answered.len(), values.len()));

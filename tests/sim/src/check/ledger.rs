@@ -54,8 +54,8 @@ pub fn check_end(
     if let Some(id) = ledger.refused.iter().find(|id| records.contains_key(id)) {
         return Err(format!("transfer {id} was refused and is there"));
     }
-    let known = |id: &&u64| !ledger.acknowledged.contains(id) && !ledger.unknown.contains(id);
-    if let Some(id) = records.keys().find(known) {
+    let is_unaccounted = |id: &&u64| !ledger.acknowledged.contains(id) && !ledger.unknown.contains(id);
+    if let Some(id) = records.keys().find(is_unaccounted) {
         return Err(format!("transfer {id} is there and nobody committed it"));
     }
     let mut expected: BTreeMap<u64, i128> = balances.keys().map(|&a| (a, i128::from(initial))).collect();

@@ -93,8 +93,8 @@ impl Observations {
             (does && !down.contains(&p.id)) || up.contains(&p.id)
         };
         let lives = |p: &&Peer| {
-            let heard = self.heard.get(&(pd, p.store));
-            p.store == pd || heard.is_some_and(|at| now.saturating_sub(*at) <= HEARD_WITHIN)
+            let heartbeat = self.heard.get(&(pd, p.store));
+            p.store == pd || heartbeat.is_some_and(|at| now.saturating_sub(*at) <= HEARD_WITHIN)
         };
         let voters: Vec<_> = region.peers.iter().filter(votes).collect();
         let (alive, quorum) = (voters.iter().filter(|p| lives(p)).count(), voters.len() / 2 + 1);

@@ -69,7 +69,7 @@ impl FileDamage {
     /// Returns whether all nodes run, without damage and with all replicas rebuilt.
     fn is_whole(&self) -> bool {
         (0..self.cluster.machines.len()).all(|node| {
-            let is_rebuilt = self.cluster.life(node).is_some_and(|life| !life.node.is_rebuilding());
+            let is_rebuilt = self.cluster.life(node).is_some_and(|incarnation| !incarnation.node.is_rebuilding());
             is_rebuilt && self.cluster.client(node).is_some() && !self.cluster.engine(node).has_bad_block()
         })
     }

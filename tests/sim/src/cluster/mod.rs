@@ -107,12 +107,12 @@ impl<S: SystemUnderTest> Cluster<S> {
 
     /// Returns the running instance (incarnation) of a node's software; `None` while the node is down.
     fn life(&self, node: NodeIndex) -> Option<S::Incarnation> {
-        self.lives.lock()[node].as_ref().map(|life| life.life.clone())
+        self.lives.lock()[node].as_ref().map(|incarnation| incarnation.life.clone())
     }
 
     /// A client on a node; `None` while the node is down or does not serve yet.
     pub fn client(&self, node: NodeIndex) -> Option<S::Client> {
-        self.lives.lock()[node].as_ref().and_then(|life| life.client.clone())
+        self.lives.lock()[node].as_ref().and_then(|incarnation| incarnation.client.clone())
     }
 
     /// Calls `hook` for every node that serves now, and again whenever a node starts to serve.
@@ -132,7 +132,7 @@ impl<S: SystemUnderTest> Cluster<S> {
 
     /// Returns a handle to a node's store; `None` if the node is down or has no store yet.
     pub fn store(&self, node: NodeIndex) -> Option<StoreHandle> {
-        self.life(node).and_then(|life| S::store(&life))
+        self.life(node).and_then(|incarnation| S::store(&incarnation))
     }
 
     /// Returns a node's state engine.
@@ -154,8 +154,8 @@ impl<S: SystemUnderTest> Cluster<S> {
 
     /// Records that `node` has finished booting and serves requests. Then calls the callback set by `on_ready`.
     fn ready(&self, node: NodeIndex, owner: Owner, client: S::Client) {
-        if let Some(life) = &mut self.lives.lock()[node] {
-            life.client = Some(client.clone());
+        if let Some(incarnation) = &mut self.lives.lock()[node] {
+            incarnation.client = Some(client.clone());
         }
         self.world.count("nodes started", 1);
         if let Some(hook) = &*self.hook.lock() {
@@ -257,15 +257,15 @@ impl<S: SystemUnderTest> FaultTarget for Arc<Cluster<S>> {
     }
 
     fn leads(&self, node: NodeIndex) -> bool {
-        self.life(node).and_then(|life| S::store(&life)).is_some_and(|store| leads(&store))
+        self.life(node).and_then(|incarnation| S::store(&incarnation)).is_some_and(|store| leads(&store))
     }
 
     fn leads_pd(&self, node: NodeIndex) -> bool {
-        self.life(node).and_then(|life| S::store(&life)).is_some_and(|store| leads_pd(&store))
+        self.life(node).and_then(|incarnation| S::store(&incarnation)).is_some_and(|store| leads_pd(&store))
     }
 
     fn leads_beside_heirs(&self, node: NodeIndex) -> BTreeSet<(RegionId, Term)> {
-        let store = self.life(node).and_then(|life| S::store(&life));
+        let store = self.life(node).and_then(|incarnation| S::store(&incarnation));
         store.map(|store| leads_beside_heirs(&store)).unwrap_or_default()
     }
 

@@ -268,15 +268,15 @@ impl<T: Application> FrameSender for SimFrameSender<T> {
     fn send(&self, address: &str, frame: RaftFrame) {
         let (Some(cluster), Some(to)) = (self.cluster.upgrade(), index_of(address)) else { return };
         let messages = frame.messages.clone();
-        cluster.send_raft((self.from, to), &messages, move |life| {
+        cluster.send_raft((self.from, to), &messages, move |incarnation| {
             // Ignore the error: the receiving node itself logs the Raft messages that it refuses.
-            let _ = life.node.raft(frame.clone());
+            let _ = incarnation.node.raft(frame.clone());
         });
     }
 
     fn send_snapshot(&self, address: &str, head: SnapshotHead, snapshot: OutgoingSnapshot) {
         let (Some(cluster), Some(to)) = (self.cluster.upgrade(), index_of(address)) else { return };
-        cluster.send_snapshot((self.from, to), snapshot, move |life| life.node.receive_snapshot(head));
+        cluster.send_snapshot((self.from, to), snapshot, move |incarnation| incarnation.node.receive_snapshot(head));
     }
 }
 
@@ -302,7 +302,8 @@ impl<T: Application> SimRpc<T> {
         let unreachable = || CallError::Unreachable(format!("{address} refuses connections"));
         let cluster = self.cluster.upgrade().ok_or_else(unreachable)?;
         let to = index_of(address).ok_or_else(unreachable)?;
-        let answer = cluster.call((self.from, self.owner), to, label, limit, |life| serve(life.node)).await;
+        let answer =
+            cluster.call((self.from, self.owner), to, label, limit, |incarnation| serve(incarnation.node)).await;
         answer.map_err(|failure| match failure {
             CallFailure::Unreachable => unreachable(),
             CallFailure::Lost => CallError::Lost(format!("no answer from {address} within {limit:?}")),
@@ -345,10 +346,12 @@ impl<T: Application> NodeRpc for SimRpc<T> {
     }
     async fn kv(&self, address: &str, request: KvRequest) -> Result<KvResponse, CallError> {
         let limit = limit(request.header.as_ref());
-        let asked = request.body.clone();
+        let request_body = request.body.clone();
         let response = self.call(address, "kv", limit, move |node| async move { node.kv(request).await }).await?;
-        if let (Some(asked), Some(answered), Some(cluster)) = (&asked, &response.body, self.cluster.upgrade()) {
-            count(&cluster.world, asked, answered);
+        if let (Some(request_body), Some(answered), Some(cluster)) =
+            (&request_body, &response.body, self.cluster.upgrade())
+        {
+            count(&cluster.world, request_body, answered);
         }
         Ok(response)
     }

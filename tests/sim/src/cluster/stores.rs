@@ -190,8 +190,8 @@ impl StoresClient {
 
     /// Returns the region that holds a register's key. Asks the store of `node` unless the region is cached.
     async fn target(&mut self, node: NodeIndex, register: usize) -> Option<Target> {
-        if let Some(known) = self.known.get(&register) {
-            return Some(*known);
+        if let Some(known_value) = self.known.get(&register) {
+            return Some(*known_value);
         }
         let key = register_key(register);
         let found = self.on(node, move |handle| async move { target_here(&handle, &key) }).await.flatten();

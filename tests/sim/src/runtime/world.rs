@@ -178,8 +178,8 @@ impl World {
     }
 
     /// Counts something for the coverage report.
-    pub fn count(&self, what: &'static str, by: u64) {
-        self.0.state.lock().coverage.add(what, by);
+    pub fn count(&self, description: &'static str, by: u64) {
+        self.0.state.lock().coverage.add(description, by);
     }
 
     /// Adds an event to the trace, whose hash shows whether two runs of a seed were identical.

@@ -110,9 +110,9 @@ impl Connection {
     }
 
     /// Runs the `wanted` queries on all tables in one snapshot, beginning with table `first`.
-    async fn snapshot(&mut self, first: u64, wanted: &[fn(&Statements) -> &'static str]) -> Result<Tables, SqlError> {
+    async fn snapshot(&mut self, first: u64, queries: &[fn(&Statements) -> &'static str]) -> Result<Tables, SqlError> {
         self.query("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
-        let rows = self.read_tables(first, wanted).await;
+        let rows = self.read_tables(first, queries).await;
         self.query("ROLLBACK").await?;
         rows
     }
@@ -120,10 +120,10 @@ impl Connection {
     async fn read_tables(
         &mut self,
         first: u64,
-        wanted: &[fn(&Statements) -> &'static str],
+        queries: &[fn(&Statements) -> &'static str],
     ) -> Result<Tables, SqlError> {
-        let mut all = Vec::with_capacity(wanted.len());
-        for statement in wanted {
+        let mut all = Vec::with_capacity(queries.len());
+        for statement in queries {
             let mut rows = Vec::new();
             for table in 0..TABLES {
                 rows.extend(self.run(statement(of(first + table)), &[]).await?.rows);
@@ -200,9 +200,9 @@ impl Accounts for SqlClient {
 
     async fn books(&mut self) -> Result<BankContents, String> {
         let connection = self.connection().map_err(|error| error.to_string())?;
-        let wanted: [fn(&Statements) -> &'static str; 3] =
+        let queries: [fn(&Statements) -> &'static str; 3] =
             [|table| table.balances, |table| table.records, |table| table.counters];
-        let tables = connection.snapshot(0, &wanted).await.map_err(|error| error.to_string())?;
+        let tables = connection.snapshot(0, &queries).await.map_err(|error| error.to_string())?;
         Ok((pairs(&tables[0]), transfers(&tables[1]), pairs(&tables[2])))
     }
 }

@@ -62,18 +62,18 @@ impl AdvisoryLocks {
         &self,
         world: &World,
         life: &Arc<()>,
-        ask: &AdvisoryRequest,
+        request: &AdvisoryRequest,
         name: i64,
         locks: &Arc<SessionAdvisoryLocks>,
     ) {
         let mut inside = self.inside.lock();
         inside.retain(|other| other.life.strong_count() > 0);
-        let against = |other: &&LockHolder| other.name == name && !(other.shared && ask.shared);
+        let against = |other: &&LockHolder| other.name == name && !(other.shared && request.shared);
         if inside.iter().filter(against).any(LockHolder::believes) {
             world.fail(format!("two sessions have advisory lock {name}"));
         }
         let (locks, life) = (Arc::clone(locks), Arc::downgrade(life));
-        inside.push(LockHolder { name, shared: ask.shared, locks, life });
+        inside.push(LockHolder { name, shared: request.shared, locks, life });
     }
 
     fn leave(&self, life: &Arc<()>) {
@@ -81,28 +81,32 @@ impl AdvisoryLocks {
         self.inside.lock().retain(|other| !other.life.ptr_eq(&life));
     }
 
-    async fn hold(&self, connection: &mut Connection, seat: &mut SessionEnvironment) -> Result<&'static str, SqlError> {
+    async fn hold(
+        &self,
+        connection: &mut Connection,
+        environment: &mut SessionEnvironment,
+    ) -> Result<&'static str, SqlError> {
         let locks = Arc::clone(connection.session().backend().advisory());
         locks.check()?;
         locks.set_timeout(Some(PATIENCE));
-        let name = seat.rng.random_range(0..NAMES);
-        let (shared, wait) = (seat.rng.random_bool(0.3), seat.rng.random_bool(0.7));
+        let name = environment.rng.random_range(0..NAMES);
+        let (shared, wait) = (environment.rng.random_bool(0.3), environment.rng.random_bool(0.7));
         let ask = AdvisoryRequest { name: Name::One(name), shared, scope: Scope::Session, wait, label: Bytes::new() };
         if !locks.take(ask.clone()).await? {
             return Ok("advisory locks of somebody else");
         }
         let life = Arc::new(());
-        self.enter(&seat.world, &life, &ask, name, &locks);
-        let held = match seat.rng.random_bool(0.5) {
+        self.enter(&environment.world, &life, &ask, name, &locks);
+        let hold_time = match environment.rng.random_bool(0.5) {
             true => HELD_LONG,
-            false => seat.rng.random_range(Duration::ZERO..HELD_MAX),
+            false => environment.rng.random_range(Duration::ZERO..HELD_MAX),
         };
-        seat.world.sleep(seat.owner, held).await;
-        let kept = locks.check();
+        environment.world.sleep(environment.owner, hold_time).await;
+        let still_held = locks.check();
         self.leave(&life);
-        kept?;
+        still_held?;
         if !locks.unlock(ask.name, ask.shared).await {
-            seat.world.fail(format!("advisory lock {name} was not held by its holder"));
+            environment.world.fail(format!("advisory lock {name} was not held by its holder"));
         }
         Ok("advisory locks held")
     }
@@ -116,9 +120,13 @@ impl SessionActions for AdvisoryLocks {
         client.connection().map(|_| ())
     }
 
-    async fn perform(&self, client: &mut SqlClient, seat: &mut SessionEnvironment) -> Result<&'static str, SqlError> {
+    async fn perform(
+        &self,
+        client: &mut SqlClient,
+        environment: &mut SessionEnvironment,
+    ) -> Result<&'static str, SqlError> {
         let done = match client.connection() {
-            Ok(connection) => self.hold(connection, seat).await,
+            Ok(connection) => self.hold(connection, environment).await,
             Err(error) => Err(error),
         };
         if done.as_ref().is_err_and(|error| error.sqlstate != SqlState::LOCK_NOT_AVAILABLE) {

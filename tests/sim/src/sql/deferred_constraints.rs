@@ -108,10 +108,10 @@ async fn look(client: &mut SqlClient, world: &World) -> Result<(), SqlError> {
 
 async fn perform(
     client: &mut SqlClient,
-    seat: &mut SessionEnvironment,
+    environment: &mut SessionEnvironment,
     deed: Action,
 ) -> Result<&'static str, SqlError> {
-    let (thought, put_off) = (seat.rng.random_range(Duration::ZERO..THOUGHT_MAX), seat.rng.random());
+    let (thought, put_off) = (environment.rng.random_range(Duration::ZERO..THOUGHT_MAX), environment.rng.random());
     match deed {
         Action::One(what, (statement, params)) => {
             client.connection()?.run(statement, &params).await?;
@@ -123,11 +123,11 @@ async fn perform(
                 connection.give_up().await;
                 return Err(error);
             }
-            seat.world.sleep(seat.owner, thought).await;
+            environment.world.sleep(environment.owner, thought).await;
             connection.commit().await?;
             Ok(what)
         }
-        Action::Look => look(client, &seat.world).await.map(|()| "seats seen"),
+        Action::Look => look(client, &environment.world).await.map(|()| "seats seen"),
     }
 }
 
@@ -138,9 +138,13 @@ impl SessionActions for DeferredConstraintWorkload {
         client.connection()?.query(CREATE).await.map(|_| ())
     }
 
-    async fn perform(&self, client: &mut SqlClient, seat: &mut SessionEnvironment) -> Result<&'static str, SqlError> {
-        let deed = next(&mut seat.rng);
-        perform(client, seat, deed).await
+    async fn perform(
+        &self,
+        client: &mut SqlClient,
+        environment: &mut SessionEnvironment,
+    ) -> Result<&'static str, SqlError> {
+        let deed = next(&mut environment.rng);
+        perform(client, environment, deed).await
     }
 
     fn refusal(error: &SqlError) -> &'static str {

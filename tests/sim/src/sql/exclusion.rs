@@ -58,13 +58,18 @@ impl SessionActions for ExclusionWorkload {
         client.connection()?.query(CREATE).await.map(|_| ())
     }
 
-    async fn perform(&self, client: &mut SqlClient, seat: &mut SessionEnvironment) -> Result<&'static str, SqlError> {
-        let [id, room, first, hours] = [BOOKINGS, ROOMS, HOURS, 3].map(|count| seat.rng.random_range(0..count));
+    async fn perform(
+        &self,
+        client: &mut SqlClient,
+        environment: &mut SessionEnvironment,
+    ) -> Result<&'static str, SqlError> {
+        let [id, room, first, hours] = [BOOKINGS, ROOMS, HOURS, 3].map(|count| environment.rng.random_range(0..count));
         let row = [id, room, first, first + hours + 1];
-        let statement = [ADD, ADD_IF_FREE, MOVE][seat.rng.random_range(0..3)];
+        let statement = [ADD, ADD_IF_FREE, MOVE][environment.rng.random_range(0..3)];
         let begin = ["BEGIN", "BEGIN ISOLATION LEVEL REPEATABLE READ", "BEGIN ISOLATION LEVEL SERIALIZABLE"];
-        let begin = begin[seat.rng.random_range(0..3)];
-        let (action, thought) = (seat.rng.random_range(0..10), seat.rng.random_range(Duration::ZERO..THOUGHT_MAX));
+        let begin = begin[environment.rng.random_range(0..3)];
+        let (action, thought) =
+            (environment.rng.random_range(0..10), environment.rng.random_range(Duration::ZERO..THOUGHT_MAX));
         match action {
             0..2 => client.connection()?.run(statement, &row).await.map(|_| "bookings written"),
             2..4 => client.connection()?.run(REMOVE, &[id]).await.map(|_| "bookings removed"),
@@ -74,10 +79,10 @@ impl SessionActions for ExclusionWorkload {
                     connection.give_up().await;
                     return Err(error);
                 }
-                seat.world.sleep(seat.owner, thought).await;
+                environment.world.sleep(environment.owner, thought).await;
                 connection.commit().await.map(|_| "bookings written in transactions")
             }
-            _ => look(client, &seat.world).await.map(|()| "bookings seen"),
+            _ => look(client, &environment.world).await.map(|()| "bookings seen"),
         }
     }
 

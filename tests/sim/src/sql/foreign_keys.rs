@@ -182,21 +182,21 @@ async fn look(client: &mut SqlClient, world: &World) -> Result<(), SqlError> {
 
 async fn perform(
     client: &mut SqlClient,
-    seat: &mut SessionEnvironment,
+    environment: &mut SessionEnvironment,
     deed: Action,
 ) -> Result<&'static str, SqlError> {
-    let thought = seat.rng.random_range(Duration::ZERO..THOUGHT_MAX);
+    let thought = environment.rng.random_range(Duration::ZERO..THOUGHT_MAX);
     match deed {
         Action::One(what, statement, params, count) => {
             client.connection()?.run(statement, &params[..count]).await?;
             Ok(what)
         }
         Action::Many(what, statements) => {
-            client.connection()?.many(&statements, seat.world.sleep(seat.owner, thought)).await?;
+            client.connection()?.many(&statements, environment.world.sleep(environment.owner, thought)).await?;
             Ok(what)
         }
         Action::Truncate => client.connection()?.query("TRUNCATE kid").await.map(|_| "kids truncated"),
-        Action::Look => look(client, &seat.world).await.map(|()| "families seen"),
+        Action::Look => look(client, &environment.world).await.map(|()| "families seen"),
     }
 }
 
@@ -207,9 +207,13 @@ impl SessionActions for ForeignKeyWorkload {
         client.connection()?.make_family().await
     }
 
-    async fn perform(&self, client: &mut SqlClient, seat: &mut SessionEnvironment) -> Result<&'static str, SqlError> {
-        let deed = next(&mut seat.rng);
-        perform(client, seat, deed).await
+    async fn perform(
+        &self,
+        client: &mut SqlClient,
+        environment: &mut SessionEnvironment,
+    ) -> Result<&'static str, SqlError> {
+        let deed = next(&mut environment.rng);
+        perform(client, environment, deed).await
     }
 
     fn refusal(error: &SqlError) -> &'static str {

@@ -204,35 +204,39 @@ impl SessionActions for IndexWorkload {
         look(client, &world).await
     }
 
-    async fn perform(&self, client: &mut SqlClient, seat: &mut SessionEnvironment) -> Result<&'static str, SqlError> {
-        if self.is_time_to_build(seat.world.now()) {
-            let way = WAYS[seat.rng.random_range(0..WAYS.len())];
-            tracing::debug!(now = ?seat.world.now(), owner = ?seat.owner, ?way, "builds");
+    async fn perform(
+        &self,
+        client: &mut SqlClient,
+        environment: &mut SessionEnvironment,
+    ) -> Result<&'static str, SqlError> {
+        if self.is_time_to_build(environment.world.now()) {
+            let way = WAYS[environment.rng.random_range(0..WAYS.len())];
+            tracing::debug!(now = ?environment.world.now(), owner = ?environment.owner, ?way, "builds");
             let built = client.connection()?.build(way).await;
-            *self.next_build.lock() = seat.world.now() + seat.rng.random_range(BUILD_PAUSE);
+            *self.next_build.lock() = environment.world.now() + environment.rng.random_range(BUILD_PAUSE);
             built?;
             return Ok(if way == RebuildMethod::Concurrently { "indexes built concurrently" } else { "indexes built" });
         }
-        match seat.rng.random_range(0..24) {
-            0..8 => look(client, &seat.world).await.map(|()| "looks by key and by index"),
+        match environment.rng.random_range(0..24) {
+            0..8 => look(client, &environment.world).await.map(|()| "looks by key and by index"),
             8..12 => {
-                let (statement, params, count) = match seat.rng.random_bool(0.3) {
-                    true => self.add(&mut seat.rng),
-                    false => self.write(&mut seat.rng),
+                let (statement, params, count) = match environment.rng.random_bool(0.3) {
+                    true => self.add(&mut environment.rng),
+                    false => self.write(&mut environment.rng),
                 };
                 client.connection()?.run(statement, &params[..count]).await?;
                 Ok("items written")
             }
             _ => {
                 let mut writes: Vec<Write> =
-                    (0..seat.rng.random_range(1..=3)).map(|_| self.write(&mut seat.rng)).collect();
+                    (0..environment.rng.random_range(1..=3)).map(|_| self.write(&mut environment.rng)).collect();
                 // Replace one item by a delete and an insert, which works whether or not it exists.
-                let (_, new, _) = self.add(&mut seat.rng);
+                let (_, new, _) = self.add(&mut environment.rng);
                 writes.extend([(REMOVE, [new[0], 0], 1), (ADD, new, 2)]);
-                let long = seat.rng.random_bool(0.015);
+                let long = environment.rng.random_bool(0.015);
                 let thought = if long { LONG_THOUGHT } else { Duration::ZERO..THOUGHT_MAX };
-                let thought = seat.rng.random_range(thought);
-                client.connection()?.write_items(&writes, seat.world.sleep(seat.owner, thought)).await?;
+                let thought = environment.rng.random_range(thought);
+                client.connection()?.write_items(&writes, environment.world.sleep(environment.owner, thought)).await?;
                 Ok(if long { "items written with long thought" } else { "items written in transactions" })
             }
         }

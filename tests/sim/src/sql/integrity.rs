@@ -26,8 +26,8 @@ impl<W: Workload<SqlClient>> Workload<SqlClient> for CheckedWorkload<W> {
         Arc::clone(&self.0).prepare(client)
     }
 
-    fn session(self: Arc<Self>, client: SqlClient, seat: SessionEnvironment) -> BoxFuture<'static, ()> {
-        Arc::clone(&self.0).session(client, seat)
+    fn session(self: Arc<Self>, client: SqlClient, environment: SessionEnvironment) -> BoxFuture<'static, ()> {
+        Arc::clone(&self.0).session(client, environment)
     }
 
     fn border(&self, rng: &mut ChaCha8Rng) -> Option<Bytes> {

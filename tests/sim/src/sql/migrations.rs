@@ -111,13 +111,14 @@ impl Migrations {
     async fn write(
         &self,
         connection: &mut Connection,
-        seat: &mut SessionEnvironment,
+        environment: &mut SessionEnvironment,
     ) -> Result<&'static str, SqlError> {
         let number = self.number();
         let (id, before, after) = {
             let rows = &mut self.0.lock().rows;
-            let known = rows.iter().filter(|(_, may_be)| matches!(may_be[..], [Some(_)])).choose(&mut seat.rng);
-            let (id, before, after) = match (known, seat.rng.random_range(0..4)) {
+            let certain_row =
+                rows.iter().filter(|(_, may_be)| matches!(may_be[..], [Some(_)])).choose(&mut environment.rng);
+            let (id, before, after) = match (certain_row, environment.rng.random_range(0..4)) {
                 (Some((id, may_be)), 0) => (*id, may_be[0], None),
                 (Some((id, may_be)), 1) => (*id, may_be[0], Some(number)),
                 _ => (number, None, Some(number)),
@@ -132,7 +133,7 @@ impl Migrations {
             (_, None) => format!("DELETE FROM ledger WHERE id = {id}; DELETE FROM parts WHERE id = {id}"),
             _ => format!("UPDATE ledger SET amount = {number}, tag = {number} WHERE id = {id}"),
         };
-        let think = seat.world.sleep(seat.owner, seat.rng.random_range(Duration::ZERO..THINK_MAX));
+        let think = environment.world.sleep(environment.owner, environment.rng.random_range(Duration::ZERO..THINK_MAX));
         let done = connection.block(&statements, think).await;
         if !done.as_ref().is_err_and(is_unknown) {
             self.0.lock().rows.insert(id, vec![if done.is_ok() { after } else { before }]);
@@ -143,10 +144,10 @@ impl Migrations {
     async fn migrate(
         &self,
         connection: &mut Connection,
-        seat: &mut SessionEnvironment,
+        environment: &mut SessionEnvironment,
     ) -> Result<&'static str, SqlError> {
         let number = self.number();
-        match seat.rng.random_range(0..8) {
+        match environment.rng.random_range(0..8) {
             0 => {
                 if connection.migrate(&format!("ALTER TABLE ledger ADD c{number} bigint DEFAULT {number}")).await? {
                     self.0.lock().columns.insert(number);
@@ -154,8 +155,8 @@ impl Migrations {
                 Ok("columns added")
             }
             1..4 => {
-                let column = ["id", "amount", "tag"][seat.rng.random_range(0..3)];
-                let to = if seat.rng.random_bool(0.5) { "int" } else { "bigint" };
+                let column = ["id", "amount", "tag"][environment.rng.random_range(0..3)];
+                let to = if environment.rng.random_bool(0.5) { "int" } else { "bigint" };
                 connection.query(&format!("ALTER TABLE ledger ALTER {column} TYPE {to} USING {column}::{to}")).await?;
                 Ok("types changed online")
             }
@@ -243,17 +244,21 @@ impl SessionActions for Migrations {
         Ok(())
     }
 
-    async fn perform(&self, client: &mut SqlClient, seat: &mut SessionEnvironment) -> Result<&'static str, SqlError> {
+    async fn perform(
+        &self,
+        client: &mut SqlClient,
+        environment: &mut SessionEnvironment,
+    ) -> Result<&'static str, SqlError> {
         let connection = client.connection()?;
-        let done = match seat.rng.random_range(0..20) {
-            0..3 => self.migrate(connection, seat).await,
-            3..5 => self.compare(connection, &seat.world).await,
-            5..7 => self.read_as_role(connection, &seat.world).await,
-            _ => self.write(connection, seat).await,
+        let done = match environment.rng.random_range(0..20) {
+            0..3 => self.migrate(connection, environment).await,
+            3..5 => self.compare(connection, &environment.world).await,
+            5..7 => self.read_as_role(connection, &environment.world).await,
+            _ => self.write(connection, environment).await,
         };
         // The workload never reuses a value of a unique column, so even a constraint violation (class 23) is a bug.
         if let Some(error) = done.as_ref().err().filter(|error| matches!(&error.sqlstate.0[..2], "0A" | "23" | "XX")) {
-            seat.world.fail(format!("{error}: {:?}", error.detail));
+            environment.world.fail(format!("{error}: {:?}", error.detail));
         }
         done
     }

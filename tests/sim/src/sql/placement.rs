@@ -138,7 +138,7 @@ async fn misplaced(client: &mut SqlClient, cluster: Option<usize>) -> Result<Opt
     for (range, policy) in expected {
         let regions = pd.regions(&range, 0).await?;
         let is_reported =
-            |status: &RegionStatus| status.placement.as_ref().is_none_or(|own| !own.violations.is_empty());
+            |status: &RegionStatus| status.placement.as_ref().is_none_or(|placement| !placement.violations.is_empty());
         if regions.is_empty() || regions.iter().any(|status| !policy.holds(status, &zones) || is_reported(status)) {
             return Ok(Some(format!("{range:?} is not placed as {policy:?}: {regions:?}")));
         }
@@ -191,9 +191,13 @@ impl SessionActions for Placement {
         connection.query(&intents).await.map(drop)
     }
 
-    async fn perform(&self, client: &mut SqlClient, seat: &mut SessionEnvironment) -> Result<&'static str, SqlError> {
+    async fn perform(
+        &self,
+        client: &mut SqlClient,
+        environment: &mut SessionEnvironment,
+    ) -> Result<&'static str, SqlError> {
         let _running = Arc::clone(&self.running);
-        let (connection, rng) = (client.connection()?, &mut seat.rng);
+        let (connection, rng) = (client.connection()?, &mut environment.rng);
         let (table, commits) = (rng.random_range(0..TABLES), rng.random_bool(0.7));
         match rng.random_range(0..60) {
             0 => connection.place(CLUSTER, rng.random_range(0..CLUSTER_POLICIES), commits).await,

@@ -129,11 +129,11 @@ impl Registers for SqlClient {
 
     async fn ready(&mut self) -> bool {
         for (register, statements) in TABLES.iter().enumerate() {
-            let made = match self.connection() {
+            let created = match self.connection() {
                 Ok(connection) => connection.query(statements.create).await,
                 Err(error) => Err(error),
             };
-            if let Err(error) = made {
+            if let Err(error) = created {
                 tracing::debug!(register, %error, "a table was not made");
                 return false;
             }

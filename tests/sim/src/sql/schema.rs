@@ -190,11 +190,11 @@ impl Schema {
         notes.next_element
     }
 
-    async fn add(&self, connection: &mut Connection, seat: &mut SessionEnvironment) {
-        let (element, world) = (self.element(), &seat.world);
+    async fn add(&self, connection: &mut Connection, environment: &mut SessionEnvironment) {
+        let (element, world) = (self.element(), &environment.world);
         // Half of the transactions commit almost at once, and the others pause for a while first.
-        let think = if seat.rng.random_bool(0.5) { THINK_MAX } else { Duration::from_millis(1) };
-        let think = world.sleep(seat.owner, seat.rng.random_range(Duration::ZERO..think));
+        let think = if environment.rng.random_bool(0.5) { THINK_MAX } else { Duration::from_millis(1) };
+        let think = world.sleep(environment.owner, environment.rng.random_range(Duration::ZERO..think));
         // Record the outcome as unknown first, because the session may crash at any point from here on.
         let span = Span { called: world.now(), answered: None };
         self.0.lock().history.added.insert(element, span);
@@ -234,9 +234,9 @@ impl Schema {
         Some(())
     }
 
-    async fn locked_look(&self, connection: &mut Connection, seat: &mut SessionEnvironment) {
-        let world = &seat.world;
-        let think = world.sleep(seat.owner, seat.rng.random_range(Duration::ZERO..THINK_MAX));
+    async fn locked_look(&self, connection: &mut Connection, environment: &mut SessionEnvironment) {
+        let world = &environment.world;
+        let think = world.sleep(environment.owner, environment.rng.random_range(Duration::ZERO..THINK_MAX));
         match connection.locked_look(think).await {
             Ok([left, right, again]) if left != right || left != again => {
                 world.fail(format!("locked tables hold {left:?}, {right:?}, and then {again:?}"));
@@ -281,17 +281,17 @@ impl Schema {
         }
     }
 
-    async fn work(&self, client: &mut SqlClient, seat: &mut SessionEnvironment) {
+    async fn work(&self, client: &mut SqlClient, environment: &mut SessionEnvironment) {
         let Ok(connection) = client.connection() else { return };
-        match seat.rng.random_range(0..20) {
+        match environment.rng.random_range(0..20) {
             0 => {
-                let way = WAYS[seat.rng.random_range(0..WAYS.len())];
-                self.clear(connection, &seat.world, way).await;
+                let way = WAYS[environment.rng.random_range(0..WAYS.len())];
+                self.clear(connection, &environment.world, way).await;
             }
-            1 => self.locked_look(connection, seat).await,
-            2..12 => self.add(connection, seat).await,
-            12..15 => drop(self.look(connection, &seat.world, true).await),
-            _ => drop(self.look(connection, &seat.world, false).await),
+            1 => self.locked_look(connection, environment).await,
+            2..12 => self.add(connection, environment).await,
+            12..15 => drop(self.look(connection, &environment.world, true).await),
+            _ => drop(self.look(connection, &environment.world, false).await),
         }
     }
 }
@@ -319,10 +319,10 @@ async fn garbage_left(client: &kv::Client, world: &World) -> Result<Option<Strin
 
 /// Counts a failed operation for the coverage report. An "undefined table" error fails the run, because it means that a
 /// half-applied schema change was visible.
-fn refused(world: &World, error: &SqlError, what: &str) {
-    tracing::debug!(now = ?world.now(), %error, detail = error.detail, what, "refused");
+fn refused(world: &World, error: &SqlError, description: &str) {
+    tracing::debug!(now = ?world.now(), %error, detail = error.detail, what = description, "refused");
     if error.sqlstate == SqlState::UNDEFINED_TABLE {
-        world.fail(format!("{what} missed a table: {error}"));
+        world.fail(format!("{description} missed a table: {error}"));
     }
     world.count(if error.is_retryable() { "refused for a change of the schema" } else { "refused" }, 1);
 }
@@ -342,12 +342,12 @@ impl Workload<SqlClient> for Schema {
         })
     }
 
-    fn session(self: Arc<Self>, mut client: SqlClient, mut seat: SessionEnvironment) -> BoxFuture<'static, ()> {
+    fn session(self: Arc<Self>, mut client: SqlClient, mut environment: SessionEnvironment) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             while !self.0.lock().stopped {
-                self.work(&mut client, &mut seat).await;
-                let pause = seat.rng.random_range(Duration::ZERO..PAUSE_MAX);
-                seat.world.sleep(seat.owner, pause).await;
+                self.work(&mut client, &mut environment).await;
+                let pause = environment.rng.random_range(Duration::ZERO..PAUSE_MAX);
+                environment.world.sleep(environment.owner, pause).await;
             }
         })
     }

@@ -33,7 +33,7 @@ pub trait SessionActions: Default + Send + Sync + 'static {
     fn perform(
         &self,
         client: &mut SqlClient,
-        seat: &mut SessionEnvironment,
+        environment: &mut SessionEnvironment,
     ) -> impl Future<Output = Result<&'static str, SqlError>> + Send;
 
     /// Returns the name under which the coverage report counts an action that failed with `error`.
@@ -65,11 +65,11 @@ impl<D: SessionActions> Workload<SqlClient> for Sessions<D> {
         Box::pin(async move { self.deeds.prepare(&mut client).await.map_err(|error| error.to_string()) })
     }
 
-    fn session(self: Arc<Self>, mut client: SqlClient, mut seat: SessionEnvironment) -> BoxFuture<'static, ()> {
+    fn session(self: Arc<Self>, mut client: SqlClient, mut environment: SessionEnvironment) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             while !self.stopped.load(Ordering::Relaxed) {
-                let done = self.deeds.perform(&mut client, &mut seat).await;
-                let (now, owner) = (seat.world.now(), seat.owner);
+                let done = self.deeds.perform(&mut client, &mut environment).await;
+                let (now, owner) = (environment.world.now(), environment.owner);
                 let what = match &done {
                     Ok(what) => {
                         tracing::debug!(?now, ?owner, what, "done");
@@ -80,9 +80,9 @@ impl<D: SessionActions> Workload<SqlClient> for Sessions<D> {
                         D::refusal(error)
                     }
                 };
-                seat.world.count(what, 1);
-                let pause = seat.rng.random_range(Duration::ZERO..D::PAUSE_MAX);
-                seat.world.sleep(seat.owner, pause).await;
+                environment.world.count(what, 1);
+                let pause = environment.rng.random_range(Duration::ZERO..D::PAUSE_MAX);
+                environment.world.sleep(environment.owner, pause).await;
             }
         })
     }

@@ -97,10 +97,12 @@ impl Connection {
     }
 }
 
-async fn write(connection: &mut Connection, seat: &mut SessionEnvironment) -> Result<&'static str, SqlError> {
-    let ((name, statement), source) = (WRITES[seat.rng.random_range(0..WRITES.len())], seat.rng.random_range(0..BINS));
-    let parameters = [source, (source + seat.rng.random_range(1..BINS)) % BINS, seat.rng.random_range(1..8)];
-    let begin = match seat.rng.random_range(0..10) {
+async fn write(connection: &mut Connection, environment: &mut SessionEnvironment) -> Result<&'static str, SqlError> {
+    let ((name, statement), source) =
+        (WRITES[environment.rng.random_range(0..WRITES.len())], environment.rng.random_range(0..BINS));
+    let parameters =
+        [source, (source + environment.rng.random_range(1..BINS)) % BINS, environment.rng.random_range(1..8)];
+    let begin = match environment.rng.random_range(0..10) {
         0..3 => return connection.run(statement, &parameters).await.map(|_| name),
         3 => "BEGIN ISOLATION LEVEL REPEATABLE READ",
         4 => "BEGIN ISOLATION LEVEL SERIALIZABLE",
@@ -111,7 +113,7 @@ async fn write(connection: &mut Connection, seat: &mut SessionEnvironment) -> Re
         connection.give_up().await;
         return Err(error);
     }
-    seat.world.sleep(seat.owner, seat.rng.random_range(Duration::ZERO..HOLD_MAX)).await;
+    environment.world.sleep(environment.owner, environment.rng.random_range(Duration::ZERO..HOLD_MAX)).await;
     connection.commit().await.map(|()| name)
 }
 
@@ -125,18 +127,22 @@ impl SessionActions for Warehouse {
         Ok(())
     }
 
-    async fn perform(&self, client: &mut SqlClient, seat: &mut SessionEnvironment) -> Result<&'static str, SqlError> {
-        if seat.rng.random_bool(0.8) {
+    async fn perform(
+        &self,
+        client: &mut SqlClient,
+        environment: &mut SessionEnvironment,
+    ) -> Result<&'static str, SqlError> {
+        if environment.rng.random_bool(0.8) {
             // Cluster faults must never cause data or constraint errors.
-            return write(client.connection()?, seat).await.inspect_err(|error| {
+            return write(client.connection()?, environment).await.inspect_err(|error| {
                 if ["0A", "21", "22", "23", "27"].iter().any(|class| error.sqlstate.0.starts_with(class)) {
-                    seat.world.fail(format!("a move of stock failed: {error}"));
+                    environment.world.fail(format!("a move of stock failed: {error}"));
                 }
             });
         }
         let space = client.gateway().config().spill.clone();
-        let (before, invariant) = (space.written_bytes(), INVARIANTS[usize::from(seat.rng.random_bool(0.2))]);
-        client.connection()?.check_stock(invariant).await?.unwrap_or_else(|fault| seat.world.fail(fault));
+        let (before, invariant) = (space.written_bytes(), INVARIANTS[usize::from(environment.rng.random_bool(0.2))]);
+        client.connection()?.check_stock(invariant).await?.unwrap_or_else(|fault| environment.world.fail(fault));
         Ok(if space.written_bytes() > before { "stock checked with spills" } else { "stock checked" })
     }
 

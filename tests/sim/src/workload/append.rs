@@ -122,33 +122,38 @@ impl Append {
         Ok(txn)
     }
 
-    async fn transaction(&self, client: &Client, seat: &mut SessionEnvironment, session: u64) -> Result<(), Error> {
-        let invoked_ns = nanos(&seat.world);
-        let read_only = seat.rng.random_bool(0.2);
-        let txn = self.begin(client, &seat.world).await?;
+    async fn transaction(
+        &self,
+        client: &Client,
+        environment: &mut SessionEnvironment,
+        session: u64,
+    ) -> Result<(), Error> {
+        let invoked_ns = nanos(&environment.world);
+        let read_only = environment.rng.random_bool(0.2);
+        let txn = self.begin(client, &environment.world).await?;
         let mut operations = Vec::new();
-        for _ in 0..seat.rng.random_range(OPERATIONS) {
-            let append = !read_only && seat.rng.random_bool(0.5);
-            let (list, value) = self.pick(&mut seat.rng, append);
+        for _ in 0..environment.rng.random_range(OPERATIONS) {
+            let append = !read_only && environment.rng.random_bool(0.5);
+            let (list, value) = self.pick(&mut environment.rng, append);
             let done = match append {
                 true => self.append(&txn, list, value, &mut operations).await,
-                false if self.without_think_time && !read_only && seat.rng.random_bool(0.2) => {
+                false if self.without_think_time && !read_only && environment.rng.random_bool(0.2) => {
                     self.share(&txn, list, &mut operations).await
                 }
-                false => self.read(&txn, list, seat.rng.random_bool(0.3), &mut operations).await,
+                false => self.read(&txn, list, environment.rng.random_bool(0.3), &mut operations).await,
             };
             if let Err(error) = done {
                 txn.rollback();
                 return Err(error);
             }
             if !self.without_think_time {
-                let thought = seat.rng.random_range(Duration::ZERO..THOUGHT_MAX);
-                seat.world.sleep(seat.owner, thought).await;
+                let thought = environment.rng.random_range(Duration::ZERO..THOUGHT_MAX);
+                environment.world.sleep(environment.owner, thought).await;
             }
         }
-        let result = self.end(&txn, seat, (session, invoked_ns), operations, CommitTsFloor::Pd).await;
+        let result = self.end(&txn, environment, (session, invoked_ns), operations, CommitTsFloor::Pd).await;
         if read_only && let Err(error) = &result {
-            seat.world.fail(format!("a transaction that only reads was refused: {error}"));
+            environment.world.fail(format!("a transaction that only reads was refused: {error}"));
         }
         result
     }
@@ -156,7 +161,7 @@ impl Append {
     async fn end(
         &self,
         txn: &Txn,
-        seat: &SessionEnvironment,
+        environment: &SessionEnvironment,
         (session, invoked_ns): (u64, u64),
         operations: Vec<Operation>,
         floor: CommitTsFloor,
@@ -174,13 +179,14 @@ impl Append {
         let acknowledged = self.notes.lock().newest_commit;
         let result = txn.commit(CommitOptions { floor, ..CommitOptions::default() }).await;
         if let Some(commit_ts) = result.as_ref().ok().filter(|commit_ts| follows && **commit_ts < acknowledged) {
-            seat.world
+            environment
+                .world
                 .fail(format!("a commit is at {commit_ts}, though one at {acknowledged} had ended before it began"));
         }
         let mut notes = self.notes.lock();
         let result = result.map(|commit_ts| notes.newest_commit = notes.newest_commit.max(commit_ts));
         let noted = &mut notes.transactions[at];
-        noted.returned_ns = nanos(&seat.world);
+        noted.returned_ns = nanos(&environment.world);
         noted.outcome = match &result {
             Ok(()) => Outcome::Ok,
             Err(Error::CommitUnknown(_)) => Outcome::Unknown,
@@ -191,13 +197,18 @@ impl Append {
 
     /// Simulates an autocommit statement that reads one list and appends to another, usually in the same region. A
     /// second transaction then reads the appended list.
-    async fn statement(&self, client: &Client, seat: &mut SessionEnvironment, session: u64) -> Result<(), Error> {
-        let at = seat.rng.random_range(0..LISTS - TABLES as usize);
+    async fn statement(
+        &self,
+        client: &Client,
+        environment: &mut SessionEnvironment,
+        session: u64,
+    ) -> Result<(), Error> {
+        let at = environment.rng.random_range(0..LISTS - TABLES as usize);
         let (neighbour, _) = self.pick_at(at, false);
         let (list, value) = self.pick_at(at + TABLES as usize, true);
         for again in [false, true] {
-            let begun = (session, nanos(&seat.world));
-            let txn = self.begin(client, &seat.world).await?;
+            let begun = (session, nanos(&environment.world));
+            let txn = self.begin(client, &environment.world).await?;
             let mut operations = Vec::new();
             match again {
                 false => {
@@ -208,36 +219,36 @@ impl Append {
             }
             // Commit like an autocommit statement, which does not ask PD for a new timestamp as the commit's lower
             // bound.
-            self.end(&txn, seat, begun, operations, CommitTsFloor::StartTs).await?;
+            self.end(&txn, environment, begun, operations, CommitTsFloor::StartTs).await?;
         }
         Ok(())
     }
 
     /// Reads the newest version of one list, without taking a snapshot timestamp.
-    async fn look(&self, client: &Client, seat: &mut SessionEnvironment, session: u64) -> Result<(), Error> {
-        let invoked_ns = nanos(&seat.world);
-        let (list, _) = self.pick(&mut seat.rng, false);
+    async fn look(&self, client: &Client, environment: &mut SessionEnvironment, session: u64) -> Result<(), Error> {
+        let invoked_ns = nanos(&environment.world);
+        let (list, _) = self.pick(&mut environment.rng, false);
         client.track_latest_read(&key(list));
         let operations = vec![Operation::List(list, values(client.get_latest(&key(list)).await?))];
-        let (returned_ns, outcome) = (nanos(&seat.world), Outcome::Ok);
+        let (returned_ns, outcome) = (nanos(&environment.world), Outcome::Ok);
         self.notes.lock().transactions.push(Transaction { session, invoked_ns, returned_ns, outcome, operations });
-        seat.world.count("newest versions read", 1);
+        environment.world.count("newest versions read", 1);
         Ok(())
     }
 
     /// Pauses between two transactions, normally for a random time. In the `without_think_time` mode, transactions run
     /// in periodic bursts, so this pauses only between bursts.
-    async fn rest(&self, seat: &mut SessionEnvironment) {
+    async fn rest(&self, environment: &mut SessionEnvironment) {
         let pause = match self.without_think_time {
-            false => seat.rng.random_range(Duration::ZERO..PAUSE_MAX),
+            false => environment.rng.random_range(Duration::ZERO..PAUSE_MAX),
             true => {
-                let since = seat.world.now().as_nanos() % BURST_EVERY.as_nanos();
+                let since = environment.world.now().as_nanos() % BURST_EVERY.as_nanos();
                 let since = Duration::from_nanos(since as u64);
                 if since < BURST { Duration::ZERO } else { BURST_EVERY - since }
             }
         };
         if !pause.is_zero() {
-            seat.world.sleep(seat.owner, pause).await;
+            environment.world.sleep(environment.owner, pause).await;
         }
     }
 
@@ -356,24 +367,24 @@ impl Workload<Client> for Append {
         })
     }
 
-    fn session(self: Arc<Self>, client: Client, mut seat: SessionEnvironment) -> BoxFuture<'static, ()> {
+    fn session(self: Arc<Self>, client: Client, mut environment: SessionEnvironment) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut session = self.new_session();
             while !self.notes.lock().stopped {
-                let result = match self.without_think_time && seat.rng.random_bool(0.5) {
-                    true => self.look(&client, &mut seat, session).await,
-                    false if self.without_think_time && seat.rng.random_bool(0.5) => {
-                        self.statement(&client, &mut seat, session).await
+                let result = match self.without_think_time && environment.rng.random_bool(0.5) {
+                    true => self.look(&client, &mut environment, session).await,
+                    false if self.without_think_time && environment.rng.random_bool(0.5) => {
+                        self.statement(&client, &mut environment, session).await
                     }
-                    false => self.transaction(&client, &mut seat, session).await,
+                    false => self.transaction(&client, &mut environment, session).await,
                 };
-                seat.world.count(told(&result), 1);
+                environment.world.count(told(&result), 1);
                 if let Err(Error::CommitUnknown(_)) = result {
                     // The outcome of the commit is unknown, and it may take effect at any later time. So the history
                     // records further transactions under a new session number.
                     session = self.new_session();
                 }
-                self.rest(&mut seat).await;
+                self.rest(&mut environment).await;
             }
         })
     }
@@ -398,8 +409,8 @@ impl Workload<Client> for Append {
             let operations =
                 lists.into_iter().zip(found).map(|(list, value)| Operation::List(list, values(value))).collect();
             let (session, returned_ns) = (self.new_session(), nanos(&world));
-            let look = Transaction { session, invoked_ns, returned_ns, outcome: Outcome::Ok, operations };
-            self.notes.lock().transactions.push(look);
+            let final_read = Transaction { session, invoked_ns, returned_ns, outcome: Outcome::Ok, operations };
+            self.notes.lock().transactions.push(final_read);
             Ok(self.verdict(&world))
         })
     }

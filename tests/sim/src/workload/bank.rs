@@ -95,15 +95,15 @@ struct WorkloadState {
 pub struct Bank(Mutex<WorkloadState>);
 
 impl Bank {
-    async fn transfer(&self, client: &mut impl Accounts, seat: &mut SessionEnvironment) {
-        let from = seat.rng.random_range(0..ACCOUNTS);
+    async fn transfer(&self, client: &mut impl Accounts, environment: &mut SessionEnvironment) {
+        let from = environment.rng.random_range(0..ACCOUNTS);
         // Half of the transfers stay within one table, and so usually within one region, which exercises one-phase
         // commit.
-        let to = match seat.rng.random_bool(0.5) {
+        let to = match environment.rng.random_bool(0.5) {
             true => (from + TABLES) % ACCOUNTS,
-            false => (from + seat.rng.random_range(1..ACCOUNTS)) % ACCOUNTS,
+            false => (from + environment.rng.random_range(1..ACCOUNTS)) % ACCOUNTS,
         };
-        let amount = seat.rng.random_range(1..=AMOUNT_MAX);
+        let amount = environment.rng.random_range(1..=AMOUNT_MAX);
         let id = {
             let mut notes = self.0.lock();
             notes.next_transfer += 1;
@@ -115,10 +115,10 @@ impl Bank {
         let outcome = client.transfer(id, Transfer { from, to, amount }).await;
         let mut notes = self.0.lock();
         match outcome {
-            Outcome::Unknown => return seat.world.count("commits of unknown outcome", 1),
-            Outcome::Done(()) => seat.world.count("transfers", 1),
-            Outcome::Conflict => seat.world.count("transfers in conflict", 1),
-            Outcome::Refused => seat.world.count("transfers not possible", 1),
+            Outcome::Unknown => return environment.world.count("commits of unknown outcome", 1),
+            Outcome::Done(()) => environment.world.count("transfers", 1),
+            Outcome::Conflict => environment.world.count("transfers in conflict", 1),
+            Outcome::Refused => environment.world.count("transfers not possible", 1),
         }
         notes.ledger.unknown.remove(&id);
         match outcome {
@@ -128,25 +128,25 @@ impl Bank {
     }
 
     /// Reads all balances in one snapshot, sometimes with a long pause midway, and checks their sum.
-    async fn audit(&self, client: &mut impl Accounts, seat: &mut SessionEnvironment) {
-        let first = seat.rng.random_range(0..ACCOUNTS);
-        let slow = seat.rng.random_bool(SLOW_READERS);
-        let pause = if slow { seat.rng.random_range(Duration::ZERO..SLOW_MAX) } else { Duration::ZERO };
-        let pause = Box::pin(seat.world.sleep(seat.owner, pause));
+    async fn audit(&self, client: &mut impl Accounts, environment: &mut SessionEnvironment) {
+        let first = environment.rng.random_range(0..ACCOUNTS);
+        let slow = environment.rng.random_bool(SLOW_READERS);
+        let pause = if slow { environment.rng.random_range(Duration::ZERO..SLOW_MAX) } else { Duration::ZERO };
+        let pause = Box::pin(environment.world.sleep(environment.owner, pause));
         let Some(balances) = client.balances(first, pause).await else { return };
-        seat.world.count("snapshots of the bank", 1);
-        seat.world.count("slow snapshots of the bank", u64::from(slow));
+        environment.world.count("snapshots of the bank", 1);
+        environment.world.count("slow snapshots of the bank", u64::from(slow));
         if let Err(reason) = ledger::check_snapshot(&balances, ACCOUNTS, INITIAL) {
-            seat.world.fail(format!("bank, read from account {first} on: {reason}"));
+            environment.world.fail(format!("bank, read from account {first} on: {reason}"));
         }
     }
 
-    async fn increment(&self, client: &mut impl Accounts, seat: &mut SessionEnvironment) {
-        let counter = seat.rng.random_range(0..COUNTERS);
+    async fn increment(&self, client: &mut impl Accounts, environment: &mut SessionEnvironment) {
+        let counter = environment.rng.random_range(0..COUNTERS);
         let at = {
             let mut notes = self.0.lock();
             let increments = notes.increments.entry(counter).or_default();
-            increments.push(Increment { called: seat.world.now(), answered: None });
+            increments.push(Increment { called: environment.world.now(), answered: None });
             increments.len() - 1
         };
         let outcome = client.increment(counter).await;
@@ -154,17 +154,17 @@ impl Bank {
         let increments = notes.increments.entry(counter).or_default();
         match outcome {
             Outcome::Done(value) => {
-                seat.world.count("increments", 1);
-                increments[at].answered = Some(Ok((seat.world.now(), value)));
+                environment.world.count("increments", 1);
+                increments[at].answered = Some(Ok((environment.world.now(), value)));
             }
-            Outcome::Unknown => seat.world.count("increments of unknown outcome", 1),
+            Outcome::Unknown => environment.world.count("increments of unknown outcome", 1),
             Outcome::Conflict | Outcome::Refused => increments[at].answered = Some(Err(())),
         }
     }
 
     /// Checks the bank's final state, `books`, against the outcomes that clients saw. `asked` is the time at which the
     /// read of `books` began.
-    fn verdict(&self, ledger: &Ledger, books: &BankContents, asked: Duration) -> Result<(), String> {
+    fn verdict(&self, ledger: &Ledger, books: &BankContents, requested_at: Duration) -> Result<(), String> {
         let (balances, records, counters) = books;
         ledger::check_snapshot(balances, ACCOUNTS, INITIAL)?;
         ledger::check_end(ledger, records, balances, INITIAL)?;
@@ -173,11 +173,11 @@ impl Bank {
             let increments = notes.increments.get(number).into_iter().flatten();
             // An increment that was answered after the final read began may be missing from it, so treat its outcome as
             // unknown.
-            let known = |one: &Increment| match one.answered {
-                Some(Ok((at, _))) if at >= asked => Increment { answered: None, ..*one },
+            let as_known_then = |one: &Increment| match one.answered {
+                Some(Ok((at, _))) if at >= requested_at => Increment { answered: None, ..*one },
                 _ => *one,
             };
-            let increments: Vec<Increment> = increments.map(known).collect();
+            let increments: Vec<Increment> = increments.map(as_known_then).collect();
             counter::check(&increments, *end).map_err(|reason| format!("counter {number}: {reason}"))?;
         }
         match counters.len() as u64 {
@@ -192,16 +192,16 @@ impl<C: Accounts> Workload<C> for Bank {
         Box::pin(async move { client.open().await })
     }
 
-    fn session(self: Arc<Self>, mut client: C, mut seat: SessionEnvironment) -> BoxFuture<'static, ()> {
+    fn session(self: Arc<Self>, mut client: C, mut environment: SessionEnvironment) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             while !self.0.lock().stopped {
-                match seat.rng.random_range(0..10) {
-                    0..5 => self.transfer(&mut client, &mut seat).await,
-                    5..8 => self.audit(&mut client, &mut seat).await,
-                    _ => self.increment(&mut client, &mut seat).await,
+                match environment.rng.random_range(0..10) {
+                    0..5 => self.transfer(&mut client, &mut environment).await,
+                    5..8 => self.audit(&mut client, &mut environment).await,
+                    _ => self.increment(&mut client, &mut environment).await,
                 }
-                let pause = seat.rng.random_range(Duration::ZERO..PAUSE_MAX);
-                seat.world.sleep(seat.owner, pause).await;
+                let pause = environment.rng.random_range(Duration::ZERO..PAUSE_MAX);
+                environment.world.sleep(environment.owner, pause).await;
             }
         })
     }
@@ -216,7 +216,7 @@ impl<C: Accounts> Workload<C> for Bank {
 
     fn judge(self: Arc<Self>, mut client: C, world: World) -> BoxFuture<'static, Result<Result<(), String>, String>> {
         Box::pin(async move {
-            let (asked, acknowledged) = (world.now(), self.0.lock().ledger.acknowledged.clone());
+            let (requested_at, acknowledged) = (world.now(), self.0.lock().ledger.acknowledged.clone());
             let books = client.books().await?;
             world.count("operations judged", books.1.len() as u64);
             // Transfers that were acknowledged during the final read need not be in its snapshot.
@@ -225,7 +225,7 @@ impl<C: Accounts> Workload<C> for Bank {
                 let unknown = end.unknown.union(&end.acknowledged).copied().collect();
                 Ledger { acknowledged, refused: end.refused.clone(), unknown }
             };
-            Ok(self.verdict(&ledger, &books, asked))
+            Ok(self.verdict(&ledger, &books, requested_at))
         })
     }
 }

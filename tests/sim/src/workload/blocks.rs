@@ -105,11 +105,11 @@ impl StoreScan for PairScan {
     fn start(&self, spec: &Bytes) -> Result<Box<dyn ScanSink>, String> {
         Ok(Box::new(Pairs(spec.clone(), Vec::new())))
     }
-    fn widen(&self, held: &Bytes, wanted: &Bytes) -> Result<Option<Bytes>, String> {
-        Ok((*held == ONLY_KEYS && *wanted == WHOLE_ROWS).then_some(WHOLE_ROWS))
+    fn widen(&self, held_spec: &Bytes, wanted_spec: &Bytes) -> Result<Option<Bytes>, String> {
+        Ok((*held_spec == ONLY_KEYS && *wanted_spec == WHOLE_ROWS).then_some(WHOLE_ROWS))
     }
-    fn project(&self, chunk: &ScanChunk, _: &Bytes, wanted: &Bytes) -> Result<ScanChunk, String> {
-        Ok(Arc::new(Vec::from_iter(pairs(chunk).iter().map(|row| pair(wanted, &row.key, &row.value)))))
+    fn project(&self, chunk: &ScanChunk, _: &Bytes, wanted_spec: &Bytes) -> Result<ScanChunk, String> {
+        Ok(Arc::new(Vec::from_iter(pairs(chunk).iter().map(|row| pair(wanted_spec, &row.key, &row.value)))))
     }
     fn splice(&self, chunks: &[ScanChunk], slices: &[(usize, Range<usize>)]) -> Result<ScanChunk, String> {
         Ok(Arc::new(Vec::from_iter(slices.iter().flat_map(|(at, rows)| pairs(&chunks[*at])[rows.clone()].to_vec()))))
@@ -164,11 +164,11 @@ async fn scan_with(txn: &Txn, numbers: &Range<u64>, options: ScanOptions) -> Res
     Ok(rows)
 }
 
-async fn write(client: &kv::Client, seat: &mut SessionEnvironment) -> Result<&'static str, Error> {
+async fn write(client: &kv::Client, environment: &mut SessionEnvironment) -> Result<&'static str, Error> {
     let txn = client.begin().await?;
-    for _ in 0..seat.rng.random_range(1..4) {
-        let key = key(seat.rng.random_range(0..KEYS));
-        match seat.rng.random_bool(0.25) {
+    for _ in 0..environment.rng.random_range(1..4) {
+        let key = key(environment.rng.random_range(0..KEYS));
+        match environment.rng.random_bool(0.25) {
             true => txn.delete(key)?,
             false => txn.put(key, txn.start_ts().0.to_be_bytes().to_vec())?,
         }
@@ -177,56 +177,61 @@ async fn write(client: &kv::Client, seat: &mut SessionEnvironment) -> Result<&'s
 }
 
 /// Makes a random replica of each region fill its columnar cache in advance, as happens before a leader transfer.
-async fn warm_up(client: &kv::Client, seat: &mut SessionEnvironment) -> Result<&'static str, Error> {
+async fn warm_up(client: &kv::Client, environment: &mut SessionEnvironment) -> Result<&'static str, Error> {
     for route in client.regions(&KeyRange::new(key(0), key(KEYS))).await? {
-        let store = route.region.peers[seat.rng.random_range(0..route.region.peers.len())].store;
+        let store = route.region.peers[environment.rng.random_range(0..route.region.peers.len())].store;
         client.build_blocks_on(store, &route.region, route.part, WHOLE_ROWS).await?;
     }
     Ok("replicas warmed up")
 }
 
-async fn compare(client: &kv::Client, seat: &mut SessionEnvironment) -> Result<&'static str, Error> {
+async fn compare(client: &kv::Client, environment: &mut SessionEnvironment) -> Result<&'static str, Error> {
     let mut txn = client.begin().await?;
-    if seat.rng.random_bool(0.25) {
+    if environment.rng.random_bool(0.25) {
         txn = client.begin_near(Timestamp::new(txn.start_ts().physical_ms().saturating_sub(FOLLOWER_LAG_MS), 0));
     }
     // Sometimes wait, so that other sessions write and fill the columnar cache at later timestamps in the meantime.
-    if seat.rng.random_bool(0.3) {
-        seat.world.sleep(seat.owner, 3 * PAUSE_MAX).await;
+    if environment.rng.random_bool(0.3) {
+        environment.world.sleep(environment.owner, 3 * PAUSE_MAX).await;
     }
-    let start = seat.rng.random_range(0..KEYS);
-    let numbers = if seat.rng.random_bool(0.7) { 0..KEYS } else { start..seat.rng.random_range(start..KEYS) + 1 };
-    let spec = if seat.rng.random_bool(0.3) { ONLY_KEYS } else { WHOLE_ROWS };
+    let start = environment.rng.random_range(0..KEYS);
+    let numbers =
+        if environment.rng.random_bool(0.7) { 0..KEYS } else { start..environment.rng.random_range(start..KEYS) + 1 };
+    let spec = if environment.rng.random_bool(0.3) { ONLY_KEYS } else { WHOLE_ROWS };
     let of_blocks = scan(&txn, &numbers, Some(spec.clone())).await?;
     let of_rows = Vec::from_iter(scan(&txn, &numbers, None).await?.iter().map(|row| pair(&spec, &row.key, &row.value)));
     if of_blocks != of_rows {
-        seat.world.fail(format!("at {} the column blocks of {numbers:?} differ from the row store", txn.start_ts()));
+        environment
+            .world
+            .fail(format!("at {} the column blocks of {numbers:?} differ from the row store", txn.start_ts()));
     }
     if let Some(newest) = of_rows.iter().max_by_key(|row| written_at(row)).filter(|_| spec == WHOLE_ROWS) {
-        let wanted = vec![Interval { column: 0, least: written_at(newest), greatest: i64::MAX }];
-        let options = ScanOptions { pushdown: Some(WHOLE_ROWS), wanted, ..Default::default() };
+        let intervals = vec![Interval { column: 0, least: written_at(newest), greatest: i64::MAX }];
+        let options = ScanOptions { pushdown: Some(WHOLE_ROWS), wanted: intervals, ..Default::default() };
         let rows = scan_with(&txn, &numbers, options).await?;
         if !rows.contains(newest) {
-            seat.world.fail(format!("at {} statistics have skipped the row {:?}", txn.start_ts(), newest.key));
+            environment.world.fail(format!("at {} statistics have skipped the row {:?}", txn.start_ts(), newest.key));
         }
-        seat.world.count("rows skipped by statistics", of_rows.len().saturating_sub(rows.len()) as u64);
+        environment.world.count("rows skipped by statistics", of_rows.len().saturating_sub(rows.len()) as u64);
     }
     let options = ScanOptions { pushdown: Some(spec.clone()), fragment: TOTAL, page_bytes: 200, ..Default::default() };
     let partial = scan_with(&txn, &numbers, options).await?;
     if Total::of(&partial) != Total::of(&of_rows) {
-        seat.world.fail(format!("at {} the stores' totals of {numbers:?} differ from the rows", txn.start_ts()));
+        environment.world.fail(format!("at {} the stores' totals of {numbers:?} differ from the rows", txn.start_ts()));
     }
-    seat.world.count("pages reduced by fragments", partial.iter().filter(|pair| pair.key.is_empty()).count() as u64);
-    let key = key(seat.rng.random_range(numbers));
+    environment
+        .world
+        .count("pages reduced by fragments", partial.iter().filter(|pair| pair.key.is_empty()).count() as u64);
+    let key = key(environment.rng.random_range(numbers));
     let alone = txn.get(&key).await?.map(|value| pair(&spec, &key, &value));
     if alone.as_ref() != of_blocks.iter().find(|row| row.key == key) {
-        seat.world.fail(format!("at {} the row {key:?} differs from its column block", txn.start_ts()));
+        environment.world.fail(format!("at {} the row {key:?} differs from its column block", txn.start_ts()));
     }
     Ok("snapshots read twice")
 }
 
 impl Blocks {
-    async fn load(&self, client: &kv::Client, seat: &SessionEnvironment) -> Result<&'static str, Error> {
+    async fn load(&self, client: &kv::Client, environment: &SessionEnvironment) -> Result<&'static str, Error> {
         let numbers = {
             let mut notes = self.0.lock();
             notes.loads += 1;
@@ -239,13 +244,13 @@ impl Blocks {
         numbers.clone().rev().for_each(|number| rows.push(&key(number), b"loaded"));
         match client.load_in_background(rows, true).await {
             Err(Error::AlreadyExists { .. }) => {
-                seat.world.fail(format!("the load of {numbers:?} has met its own rows"))
+                environment.world.fail(format!("the load of {numbers:?} has met its own rows"))
             }
             loaded => loaded?,
         }
         self.0.lock().loaded.push(numbers.clone());
         if scan(&client.begin().await?, &numbers, Some(WHOLE_ROWS)).await?.len() as u64 != LOAD_ROWS {
-            seat.world.fail(format!("the load of {numbers:?} is not seen"));
+            environment.world.fail(format!("the load of {numbers:?} is not seen"));
         }
         Ok("files ingested")
     }
@@ -256,18 +261,18 @@ impl Workload<kv::Client> for Blocks {
         Box::pin(async move { client.timestamp().await.map(drop).map_err(|error| error.to_string()) })
     }
 
-    fn session(self: Arc<Self>, client: kv::Client, mut seat: SessionEnvironment) -> BoxFuture<'static, ()> {
+    fn session(self: Arc<Self>, client: kv::Client, mut environment: SessionEnvironment) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             while !self.0.lock().stopped {
-                let done = match seat.rng.random_range(0..20) {
-                    0..11 => write(&client, &mut seat).await,
-                    11 => self.load(&client, &seat).await,
-                    12 => warm_up(&client, &mut seat).await,
-                    _ => compare(&client, &mut seat).await,
+                let done = match environment.rng.random_range(0..20) {
+                    0..11 => write(&client, &mut environment).await,
+                    11 => self.load(&client, &environment).await,
+                    12 => warm_up(&client, &mut environment).await,
+                    _ => compare(&client, &mut environment).await,
                 };
-                seat.world.count(done.unwrap_or("operations refused"), 1);
-                let pause = seat.rng.random_range(Duration::ZERO..PAUSE_MAX);
-                seat.world.sleep(seat.owner, pause).await;
+                environment.world.count(done.unwrap_or("operations refused"), 1);
+                let pause = environment.rng.random_range(Duration::ZERO..PAUSE_MAX);
+                environment.world.sleep(environment.owner, pause).await;
             }
         })
     }

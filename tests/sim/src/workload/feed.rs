@@ -177,23 +177,23 @@ struct WorkloadState {
 pub struct FeedWorkload(Mutex<WorkloadState>);
 
 impl FeedWorkload {
-    fn random_key(&self, seat: &mut SessionEnvironment) -> Bytes {
+    fn random_key(&self, environment: &mut SessionEnvironment) -> Bytes {
         let state = self.0.lock();
-        match seat.rng.random_range(0..10) {
-            0 if !is_quiet_time(&seat.world) => key(QUIET, seat.rng.random_range(0..KEYS)),
+        match environment.rng.random_range(0..10) {
+            0 if !is_quiet_time(&environment.world) => key(QUIET, environment.rng.random_range(0..KEYS)),
             1 if !state.visible.is_empty() => {
                 let load = state.visible[state.visible.len() - 1];
-                key(LOADED, load * LOAD_ROWS + seat.rng.random_range(0..LOAD_ROWS))
+                key(LOADED, load * LOAD_ROWS + environment.rng.random_range(0..LOAD_ROWS))
             }
-            _ => key(BUSY[seat.rng.random_range(0..BUSY.len())], seat.rng.random_range(0..KEYS)),
+            _ => key(BUSY[environment.rng.random_range(0..BUSY.len())], environment.rng.random_range(0..KEYS)),
         }
     }
 
     /// Writes or deletes a few rows. No other transaction writes the same value.
-    fn write_rows(&self, txn: &Txn, seat: &mut SessionEnvironment) -> Result<(), Error> {
-        for _ in 0..seat.rng.random_range(1..4) {
-            let key = self.random_key(seat);
-            match seat.rng.random_bool(0.2) {
+    fn write_rows(&self, txn: &Txn, environment: &mut SessionEnvironment) -> Result<(), Error> {
+        for _ in 0..environment.rng.random_range(1..4) {
+            let key = self.random_key(environment);
+            match environment.rng.random_bool(0.2) {
                 true => txn.delete(key)?,
                 false => txn.put(key, txn.start_ts().0.to_be_bytes().to_vec())?,
             }
@@ -202,8 +202,8 @@ impl FeedWorkload {
     }
 
     /// Commits a small transaction. It takes one phase or an async commit, or two phases if it has locked a row.
-    async fn write(&self, client: &kv::Client, seat: &mut SessionEnvironment) -> Result<&'static str, Error> {
-        let (variant, other) = (seat.rng.random_range(0..6), self.random_key(seat));
+    async fn write(&self, client: &kv::Client, environment: &mut SessionEnvironment) -> Result<&'static str, Error> {
+        let (variant, other) = (environment.rng.random_range(0..6), self.random_key(environment));
         let txn = if variant == 0 { client.begin_serializable().await? } else { client.begin().await? };
         let (mode, on_locked) = (RowLockMode::Share, OnLocked::Refuse);
         match variant {
@@ -212,24 +212,28 @@ impl FeedWorkload {
             2 => txn.lock(other)?,
             _ => {}
         }
-        self.write_rows(&txn, seat)?;
+        self.write_rows(&txn, environment)?;
         txn.commit(CommitOptions::default()).await.map(|_| "rows changed")
     }
 
     /// Runs a transaction that spills several times, undoes one of its spills, and stays open for a while.
-    async fn write_large(&self, client: &kv::Client, seat: &mut SessionEnvironment) -> Result<&'static str, Error> {
+    async fn write_large(
+        &self,
+        client: &kv::Client,
+        environment: &mut SessionEnvironment,
+    ) -> Result<&'static str, Error> {
         let txn = client.begin().await?;
         for is_undone in [false, true, false] {
             let savepoint = txn.savepoint();
-            self.write_rows(&txn, seat)?;
+            self.write_rows(&txn, environment)?;
             txn.make_room().await?;
             if is_undone {
                 txn.roll_back_to(&savepoint).await?;
             }
         }
-        let open = seat.rng.random_range(Duration::ZERO..OPEN_MAX);
-        seat.world.sleep(seat.owner, open).await;
-        if seat.rng.random_bool(0.25) {
+        let open = environment.rng.random_range(Duration::ZERO..OPEN_MAX);
+        environment.world.sleep(environment.owner, open).await;
+        if environment.rng.random_bool(0.25) {
             txn.rollback();
             return Ok("spilled transactions rolled back");
         }
@@ -288,23 +292,24 @@ impl Workload<kv::Client> for FeedWorkload {
         Box::pin(async move { client.timestamp().await.map(drop).map_err(|error| error.to_string()) })
     }
 
-    fn session(self: Arc<Self>, client: kv::Client, mut seat: SessionEnvironment) -> BoxFuture<'static, ()> {
+    fn session(self: Arc<Self>, client: kv::Client, mut environment: SessionEnvironment) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             while !self.0.lock().stopped {
-                let (action, consumer) = (seat.rng.random_range(0..100), seat.rng.random_range(1..CONSUMERS));
+                let (action, consumer) =
+                    (environment.rng.random_range(0..100), environment.rng.random_range(1..CONSUMERS));
                 let done = match action {
-                    0 => self.follow(&client, 0, &seat.world).await,
-                    1..25 => self.follow(&client, consumer, &seat.world).await,
+                    0 => self.follow(&client, 0, &environment.world).await,
+                    1..25 => self.follow(&client, consumer, &environment.world).await,
                     25..27 => self.load(&client).await,
-                    27..32 => self.write_large(&client, &mut seat).await,
-                    _ => self.write(&client, &mut seat).await,
+                    27..32 => self.write_large(&client, &mut environment).await,
+                    _ => self.write(&client, &mut environment).await,
                 };
                 if let Err(error @ (Error::Corrupt(_) | Error::BadTimestamp(_))) = &done {
-                    seat.world.fail(error.to_string());
+                    environment.world.fail(error.to_string());
                 }
-                seat.world.count(done.unwrap_or("operations refused"), 1);
-                let pause = seat.rng.random_range(Duration::ZERO..PAUSE_MAX);
-                seat.world.sleep(seat.owner, pause).await;
+                environment.world.count(done.unwrap_or("operations refused"), 1);
+                let pause = environment.rng.random_range(Duration::ZERO..PAUSE_MAX);
+                environment.world.sleep(environment.owner, pause).await;
             }
         })
     }

@@ -53,8 +53,8 @@ pub struct LargeClient {
 }
 
 impl LargeClient {
-    async fn holds(&self, txn: &kv::Txn, account: u64, wanted: u64) -> Result<bool, Error> {
-        Ok(balance(txn.get(&account_key(account)).await?) == wanted)
+    async fn holds(&self, txn: &kv::Txn, account: u64, expected: u64) -> Result<bool, Error> {
+        Ok(balance(txn.get(&account_key(account)).await?) == expected)
     }
 
     async fn move_money(&self, id: u64, transfer: Transfer) -> Result<bool, Error> {

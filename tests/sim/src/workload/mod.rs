@@ -37,7 +37,7 @@ pub trait Workload<C>: Send + Sync + 'static {
     /// Writes the initial data, and waits until everything responds. It is retried until it succeeds.
     fn prepare(self: Arc<Self>, client: C) -> BoxFuture<'static, Result<(), String>>;
     /// Runs one session until [`Workload::stop`].
-    fn session(self: Arc<Self>, client: C, seat: SessionEnvironment) -> BoxFuture<'static, ()>;
+    fn session(self: Arc<Self>, client: C, environment: SessionEnvironment) -> BoxFuture<'static, ()>;
     /// Draws a user key at which a region may be split; `None` to leave the regions unsplit.
     fn border(&self, _: &mut ChaCha8Rng) -> Option<Bytes> {
         None

@@ -127,20 +127,20 @@ impl<C: Registers> Workload<C> for Register {
         Box::pin(async move { client.ready().await.then_some(()).ok_or_else(|| "registers do not answer".to_string()) })
     }
 
-    fn session(self: Arc<Self>, mut client: C, mut seat: SessionEnvironment) -> BoxFuture<'static, ()> {
+    fn session(self: Arc<Self>, mut client: C, mut environment: SessionEnvironment) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             while !self.0.lock().stopped {
-                let register = match seat.rng.random_bool(SELDOM) {
+                let register = match environment.rng.random_bool(SELDOM) {
                     true => KEYS - 1,
-                    false => seat.rng.random_range(0..KEYS - 1),
+                    false => environment.rng.random_range(0..KEYS - 1),
                 };
-                match seat.rng.random_range(0..5) {
-                    0 | 1 => self.write(&mut client, &seat.world, register).await,
-                    2 | 3 => drop(self.read(&mut client, &seat.world, register, ReadMethod::Latest).await),
-                    _ => drop(self.read(&mut client, &seat.world, register, ReadMethod::Snapshot).await),
+                match environment.rng.random_range(0..5) {
+                    0 | 1 => self.write(&mut client, &environment.world, register).await,
+                    2 | 3 => drop(self.read(&mut client, &environment.world, register, ReadMethod::Latest).await),
+                    _ => drop(self.read(&mut client, &environment.world, register, ReadMethod::Snapshot).await),
                 }
-                let pause = seat.rng.random_range(Duration::ZERO..PAUSE_MAX);
-                seat.world.sleep(seat.owner, pause).await;
+                let pause = environment.rng.random_range(Duration::ZERO..PAUSE_MAX);
+                environment.world.sleep(environment.owner, pause).await;
             }
         })
     }

@@ -116,44 +116,50 @@ async fn locked(txn: &Txn, key: Bytes, mode: RowLockMode) -> Result<i64, Error> 
 async fn take(
     guard: &RowLockWorkload,
     client: &Client,
-    seat: &mut SessionEnvironment,
+    environment: &mut SessionEnvironment,
     pair: u64,
 ) -> Result<bool, Error> {
     let txn = client.begin().await?;
-    let (own, other) = if seat.rng.random() { (Side::Left, Side::Right) } else { (Side::Right, Side::Left) };
+    let (own_side, other) =
+        if environment.rng.random() { (Side::Left, Side::Right) } else { (Side::Right, Side::Left) };
     locked(&txn, key(0, pair), RowLockMode::Update).await?;
-    let there = locked(&txn, key(own as u32, pair), RowLockMode::NoKeyUpdate).await?;
+    let there = locked(&txn, key(own_side as u32, pair), RowLockMode::NoKeyUpdate).await?;
     let beside = amount(txn.at_fresh_snapshot().get(&key(other as u32, pair)).await?);
     // Often withdraw the pair's whole balance. If a second transaction wrongly holds the same row lock, the pair's sum
     // then becomes negative.
-    let wanted = match seat.rng.random_bool(0.6) {
+    let withdrawal = match environment.rng.random_bool(0.6) {
         true => (there + beside).max(1),
-        false => seat.rng.random_range(1..=AMOUNT_MAX),
+        false => environment.rng.random_range(1..=AMOUNT_MAX),
     };
-    let thought = seat.rng.random_range(Duration::ZERO..THOUGHT_MAX);
-    seat.world.sleep(seat.owner, thought).await;
-    if there + beside < wanted {
+    let thought = environment.rng.random_range(Duration::ZERO..THOUGHT_MAX);
+    environment.world.sleep(environment.owner, thought).await;
+    if there + beside < withdrawal {
         txn.rollback();
         return Ok(false);
     }
-    txn.put(key(own as u32, pair), stored(there - wanted))?;
-    guard.commit(&txn, pair, -wanted).await.map(|()| true)
+    txn.put(key(own_side as u32, pair), stored(there - withdrawal))?;
+    guard.commit(&txn, pair, -withdrawal).await.map(|()| true)
 }
 
-async fn give(guard: &RowLockWorkload, client: &Client, seat: &mut SessionEnvironment, pair: u64) -> Result<(), Error> {
+async fn give(
+    guard: &RowLockWorkload,
+    client: &Client,
+    environment: &mut SessionEnvironment,
+    pair: u64,
+) -> Result<(), Error> {
     let txn = client.begin().await?;
-    let side = if seat.rng.random() { Side::Left } else { Side::Right };
+    let side = if environment.rng.random() { Side::Left } else { Side::Right };
     // Withdrawals exclude each other by locking the pair's guard row. A deposit does not need that lock, but some take
     // it in KEY SHARE mode anyway, which blocks withdrawals but not other deposits.
-    if seat.rng.random_bool(0.3) {
+    if environment.rng.random_bool(0.3) {
         locked(&txn, key(0, pair), RowLockMode::KeyShare).await?;
     }
     let there = locked(&txn, key(side as u32, pair), RowLockMode::NoKeyUpdate).await?;
-    let given = seat.rng.random_range(1..=AMOUNT_MAX);
-    let thought = seat.rng.random_range(Duration::ZERO..THOUGHT_MAX);
-    seat.world.sleep(seat.owner, thought).await;
-    txn.put(key(side as u32, pair), stored(there + given))?;
-    guard.commit(&txn, pair, given).await
+    let deposit = environment.rng.random_range(1..=AMOUNT_MAX);
+    let thought = environment.rng.random_range(Duration::ZERO..THOUGHT_MAX);
+    environment.world.sleep(environment.owner, thought).await;
+    txn.put(key(side as u32, pair), stored(there + deposit))?;
+    guard.commit(&txn, pair, deposit).await
 }
 
 async fn sum(client: &Client, pair: u64) -> Result<i64, Error> {
@@ -182,31 +188,31 @@ impl Workload<Client> for RowLockWorkload {
         })
     }
 
-    fn session(self: Arc<Self>, client: Client, mut seat: SessionEnvironment) -> BoxFuture<'static, ()> {
+    fn session(self: Arc<Self>, client: Client, mut environment: SessionEnvironment) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             while !self.stopped.load(Ordering::Relaxed) {
-                let pair = seat.rng.random_range(0..PAIRS);
-                let (what, error) = match seat.rng.random_range(0..10) {
-                    0..5 => match take(&self, &client, &mut seat, pair).await {
+                let pair = environment.rng.random_range(0..PAIRS);
+                let (what, error) = match environment.rng.random_range(0..10) {
+                    0..5 => match take(&self, &client, &mut environment, pair).await {
                         Ok(true) => ("taken under a guard", None),
                         Ok(false) => ("too little under a guard", None),
                         Err(error) => ("", Some(error)),
                     },
-                    5..8 => ("given beside a guard", give(&self, &client, &mut seat, pair).await.err()),
+                    5..8 => ("given beside a guard", give(&self, &client, &mut environment, pair).await.err()),
                     _ => match sum(&client, pair).await {
                         Ok(sum) => {
-                            check(&seat.world, pair, sum);
+                            check(&environment.world, pair, sum);
                             ("guarded pairs read", None)
                         }
                         Err(error) => ("", Some(error)),
                     },
                 };
                 match error {
-                    None => seat.world.count(what, 1),
-                    Some(Error::Deadlock(_)) => seat.world.count("deadlocks", 1),
-                    Some(Error::LockTimeout) => seat.world.count("row locks not waited for longer", 1),
-                    Some(Error::Conflict { .. }) => seat.world.count("row locks lost", 1),
-                    Some(_) => seat.world.count("guarded transactions refused or unknown", 1),
+                    None => environment.world.count(what, 1),
+                    Some(Error::Deadlock(_)) => environment.world.count("deadlocks", 1),
+                    Some(Error::LockTimeout) => environment.world.count("row locks not waited for longer", 1),
+                    Some(Error::Conflict { .. }) => environment.world.count("row locks lost", 1),
+                    Some(_) => environment.world.count("guarded transactions refused or unknown", 1),
                 }
             }
         })
@@ -225,11 +231,13 @@ impl Workload<Client> for RowLockWorkload {
             // Wait until the last transactions have ended.
             world.sleep(Owner::Harness, PATIENCE + THOUGHT_MAX * 4).await;
             for pair in 0..PAIRS {
-                let Account { sum: known, unknown } = self.accounts.lock()[pair as usize];
+                let Account { sum: known_accounts, unknown } = self.accounts.lock()[pair as usize];
                 let sum = sum(&client, pair).await.map_err(|error| error.to_string())?;
                 check(&world, pair, sum);
-                if sum < known + unknown.0 || sum > known + unknown.1 {
-                    return Ok(Err(format!("pair {pair} has {sum}, should have {known}, give or take {unknown:?}")));
+                if sum < known_accounts + unknown.0 || sum > known_accounts + unknown.1 {
+                    return Ok(Err(format!(
+                        "pair {pair} has {sum}, should have {known_accounts}, give or take {unknown:?}"
+                    )));
                 }
             }
             // Check that no row lock has leaked. Each pair's guard row must be lockable, even one that a crashed

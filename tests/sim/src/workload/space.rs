@@ -98,11 +98,11 @@ impl Registers for PublicKvClient {
     }
 
     async fn read(&mut self, register: usize, way: ReadMethod) -> Option<u64> {
-        let mut asked = vec![key(register)];
+        let mut keys = vec![key(register)];
         if way == ReadMethod::Snapshot {
-            asked.push(key((register + 1) % KEYS));
+            keys.push(key((register + 1) % KEYS));
         }
-        let found = self.service.get(NAME, &asked).await.ok()?.swap_remove(0);
+        let found = self.service.get(NAME, &keys).await.ok()?.swap_remove(0);
         // Map a value of the wrong length to one that was never written, so that the checker reports it.
         Some(found.map_or(0, |v| v[..].try_into().map_or(u64::MAX, u64::from_be_bytes)))
     }

@@ -138,28 +138,28 @@ async fn look(txn: &kv::Txn, way: ReadMethod) -> Result<BTreeMap<u64, u64>, kv::
 }
 
 impl StaleReadWorkload {
-    async fn transfer(&self, client: &mut kv::Client, seat: &mut SessionEnvironment) {
-        let from = seat.rng.random_range(0..ACCOUNTS);
+    async fn transfer(&self, client: &mut kv::Client, environment: &mut SessionEnvironment) {
+        let from = environment.rng.random_range(0..ACCOUNTS);
         // Half of the transfers stay within one table, and so usually within one region, which exercises one-phase
         // commit.
-        let to = match seat.rng.random_bool(0.5) {
+        let to = match environment.rng.random_bool(0.5) {
             true => (from + TABLES) % ACCOUNTS,
-            false => (from + seat.rng.random_range(1..ACCOUNTS)) % ACCOUNTS,
+            false => (from + environment.rng.random_range(1..ACCOUNTS)) % ACCOUNTS,
         };
-        let amount = seat.rng.random_range(1..=INITIAL / 4);
+        let amount = environment.rng.random_range(1..=INITIAL / 4);
         let id = {
             let mut notes = self.0.lock();
             notes.next_transfer += 1;
             notes.next_transfer
         };
         if let Outcome::Done(()) = client.transfer(id, Transfer { from, to, amount }).await {
-            seat.world.count("transfers", 1);
+            environment.world.count("transfers", 1);
             self.0.lock().acknowledged.push((id, from));
         }
     }
 
     /// Bulk-loads a row at a transaction's snapshot, as CREATE INDEX does, and checks that the transaction sees it.
-    async fn load(&self, client: &kv::Client, seat: &SessionEnvironment) {
+    async fn load(&self, client: &kv::Client, environment: &SessionEnvironment) {
         let id = {
             let mut notes = self.0.lock();
             notes.next_load += 1;
@@ -175,15 +175,15 @@ impl StaleReadWorkload {
             cached_reads::get(&txn, key.clone()).await
         };
         match loaded.await {
-            Ok(Some(_)) => seat.world.count("rows loaded at a snapshot", 1),
-            Ok(None) => seat.world.fail(format!("row {id} is missing in the transaction that has loaded it")),
+            Ok(Some(_)) => environment.world.count("rows loaded at a snapshot", 1),
+            Ok(None) => environment.world.fail(format!("row {id} is missing in the transaction that has loaded it")),
             Err(_) => {}
         }
     }
 
     /// Takes a current timestamp and records it for later reads.
-    async fn take_moment(&self, client: &kv::Client, seat: &SessionEnvironment) {
-        let (acknowledged, taken) = (self.0.lock().acknowledged.len(), seat.world.now());
+    async fn take_moment(&self, client: &kv::Client, environment: &SessionEnvironment) {
+        let (acknowledged, taken) = (self.0.lock().acknowledged.len(), environment.world.now());
         let Ok(ts) = client.timestamp().await else { return };
         let mut notes = self.0.lock();
         notes.moments.retain(|moment| taken.saturating_sub(moment.taken) < AGE_MAX);
@@ -191,24 +191,29 @@ impl StaleReadWorkload {
     }
 
     /// Picks a previously recorded snapshot timestamp, and some bank transfers that a read at that timestamp must see.
-    fn pick(&self, seat: &mut SessionEnvironment) -> Option<(PastSnapshot, Vec<(u64, u64)>)> {
-        let (now, young) = (seat.world.now(), seat.rng.random_bool(0.5));
+    fn pick(&self, environment: &mut SessionEnvironment) -> Option<(PastSnapshot, Vec<(u64, u64)>)> {
+        let (now, young) = (environment.world.now(), environment.rng.random_bool(0.5));
         let age = if young { YOUNG } else { AGE_MAX };
         let notes = self.0.lock();
         let fit = || notes.moments.iter().filter(|moment| now.saturating_sub(moment.taken) < age);
-        let chosen = fit().nth(seat.rng.random_range(0..fit().count().max(1)))?.clone();
+        let chosen = fit().nth(environment.rng.random_range(0..fit().count().max(1)))?.clone();
         let before = &notes.acknowledged[..chosen.acknowledged];
         Some((chosen, before[before.len().saturating_sub(SOUGHT)..].to_vec()))
     }
 
-    async fn look_back(&self, client: &kv::Client, seat: &mut SessionEnvironment) {
-        let Some((moment, sought)) = self.pick(seat) else { return };
-        let is_cached = seat.rng.random_bool(0.3);
-        let near = !is_cached && seat.rng.random_bool(0.8);
+    async fn look_back(&self, client: &kv::Client, environment: &mut SessionEnvironment) {
+        let Some((moment, sought)) = self.pick(environment) else { return };
+        let is_cached = environment.rng.random_bool(0.3);
+        let near = !is_cached && environment.rng.random_bool(0.8);
         let txn = if near { client.begin_near(moment.ts) } else { client.begin_at(moment.ts) };
         let (txn, way) = match is_cached {
-            true => (txn.repeating(), [ReadMethod::CachedKeys, ReadMethod::CachedSpans][seat.rng.random_range(0..2)]),
-            false => (txn, [ReadMethod::OneByOne, ReadMethod::Together, ReadMethod::Scan][seat.rng.random_range(0..3)]),
+            true => {
+                (txn.repeating(), [ReadMethod::CachedKeys, ReadMethod::CachedSpans][environment.rng.random_range(0..2)])
+            }
+            false => (
+                txn,
+                [ReadMethod::OneByOne, ReadMethod::Together, ReadMethod::Scan][environment.rng.random_range(0..3)],
+            ),
         };
         let looked = async {
             let seen = look(&txn, way).await?;
@@ -217,29 +222,31 @@ impl StaleReadWorkload {
         };
         let (seen, records) = match looked.await {
             Ok(looked) => looked,
-            Err(kv::Error::SnapshotTooOld { .. }) => return seat.world.count("moments too old", 1),
-            Err(_) => return seat.world.count("looks without an answer", 1),
+            Err(kv::Error::SnapshotTooOld { .. }) => return environment.world.count("moments too old", 1),
+            Err(_) => return environment.world.count("looks without an answer", 1),
         };
         match (is_cached, near) {
-            (true, _) => seat.world.count("looks at the past through the row cache", 1),
-            (_, true) => seat.world.count("looks at the past nearby", 1),
-            _ => seat.world.count("looks at the past at leaders", 1),
+            (true, _) => environment.world.count("looks at the past through the row cache", 1),
+            (_, true) => environment.world.count("looks at the past nearby", 1),
+            _ => environment.world.count("looks at the past at leaders", 1),
         }
         let missing = sought.iter().zip(records).find(|(_, record)| record.is_none());
         let judged = ledger::check_snapshot(&seen, ACCOUNTS, INITIAL).and_then(|()| match missing {
             Some(((id, _), _)) => Err(format!("transfer {id} was acknowledged before and is not there")),
-            None => self.agrees(&moment, seen, &seat.world),
+            None => self.agrees(&moment, seen, &environment.world),
         });
         if let Err(reason) = judged {
-            seat.world.fail(format!("at {}, near {near}, {way:?}: {reason}", moment.ts));
+            environment.world.fail(format!("at {}, near {near}, {way:?}: {reason}", moment.ts));
         }
     }
 
     /// Checks that the balances `seen` equal those that the first read at the same timestamp returned.
     fn agrees(&self, moment: &PastSnapshot, seen: BTreeMap<u64, u64>, world: &World) -> Result<(), String> {
         let mut notes = self.0.lock();
-        let Some(known) = notes.moments.iter_mut().find(|known| known.ts == moment.ts) else { return Ok(()) };
-        let first = known.seen.get_or_insert_with(|| seen.clone());
+        let Some(existing) = notes.moments.iter_mut().find(|candidate| candidate.ts == moment.ts) else {
+            return Ok(());
+        };
+        let first = existing.seen.get_or_insert_with(|| seen.clone());
         world.count("looks that agree", 1);
         if *first == seen { Ok(()) } else { Err(format!("{seen:?} is seen now, {first:?} was before")) }
     }
@@ -250,17 +257,17 @@ impl Workload<kv::Client> for StaleReadWorkload {
         Box::pin(async move { client.open().await })
     }
 
-    fn session(self: Arc<Self>, mut client: kv::Client, mut seat: SessionEnvironment) -> BoxFuture<'static, ()> {
+    fn session(self: Arc<Self>, mut client: kv::Client, mut environment: SessionEnvironment) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             while !self.0.lock().stopped {
-                match seat.rng.random_range(0..10) {
-                    0..4 => self.transfer(&mut client, &mut seat).await,
-                    4 if seat.rng.random_bool(0.2) => self.load(&client, &seat).await,
-                    4 => self.take_moment(&client, &seat).await,
-                    _ => self.look_back(&client, &mut seat).await,
+                match environment.rng.random_range(0..10) {
+                    0..4 => self.transfer(&mut client, &mut environment).await,
+                    4 if environment.rng.random_bool(0.2) => self.load(&client, &environment).await,
+                    4 => self.take_moment(&client, &environment).await,
+                    _ => self.look_back(&client, &mut environment).await,
                 }
-                let pause = seat.rng.random_range(Duration::ZERO..PAUSE_MAX);
-                seat.world.sleep(seat.owner, pause).await;
+                let pause = environment.rng.random_range(Duration::ZERO..PAUSE_MAX);
+                environment.world.sleep(environment.owner, pause).await;
             }
         })
     }

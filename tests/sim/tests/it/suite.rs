@@ -39,14 +39,14 @@ fn seeds() -> u64 {
     std::env::var("FLAREDB_SIM_SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(SEEDS)
 }
 
-fn suite(kind: Kind, wanted: &[&'static str]) {
-    suite_of(kind, seeds(), &[FAULTS, wanted].concat());
+fn suite(kind: Kind, required: &[&'static str]) {
+    suite_of(kind, seeds(), &[FAULTS, required].concat());
 }
 
-fn suite_of(kind: Kind, seeds: u64, wanted: &[&'static str]) {
+fn suite_of(kind: Kind, seeds: u64, required: &[&'static str]) {
     let mut coverage = Coverage::default();
     for seed in 1..=seeds + EXTRA_SEEDS_MAX {
-        if seed > seeds && coverage.missing(wanted).is_empty() {
+        if seed > seeds && coverage.missing(required).is_empty() {
             break;
         }
         let replay = format!("./dev sim --seed {seed} --kind {kind:?}");
@@ -61,7 +61,7 @@ fn suite_of(kind: Kind, seeds: u64, wanted: &[&'static str]) {
         coverage.merge(&first.coverage);
     }
     println!("{kind:?}: {coverage}");
-    let missing = coverage.missing(wanted);
+    let missing = coverage.missing(required);
     assert!(missing.is_empty(), "never happened: {missing:?}\ncovered: {coverage}");
 }
 
@@ -138,7 +138,7 @@ fn money_is_neither_made_nor_lost() {
 
 #[test]
 fn a_connected_majority_commits_while_links_fail() {
-    let wanted = [
+    let required = [
         "links cut one way for long",
         "links cut both ways for long",
         "slow links",
@@ -149,7 +149,7 @@ fn a_connected_majority_commits_while_links_fail() {
         "moves of PD to a failed link",
         "messages relayed",
     ];
-    suite_of(Kind::Links, seeds(), &wanted);
+    suite_of(Kind::Links, seeds(), &required);
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn column_blocks_agree_with_the_row_store_and_loads_survive() {
 #[test]
 fn replaying_the_change_feed_gives_the_tables() {
     // Other suites cover all faults. This one needs the changes of regions and leaders.
-    let wanted = [
+    let required = [
         "crashes",
         "splits",
         "merges",
@@ -211,13 +211,14 @@ fn replaying_the_change_feed_gives_the_tables() {
         "feed pages that are full",
         "feed pages that end at a lock",
     ];
-    suite_of(Kind::Feed, seeds(), &wanted);
+    suite_of(Kind::Feed, seeds(), &required);
 }
 
 #[test]
 fn the_change_feed_follows_regions_that_pd_changes() {
-    let wanted = ["crashes", "consumers compared", "splits by PD", "memberships changed by PD", "leaders moved by PD"];
-    suite_of(Kind::FeedRebalance, seeds() * 2 / 5, &wanted);
+    let required =
+        ["crashes", "consumers compared", "splits by PD", "memberships changed by PD", "leaders moved by PD"];
+    suite_of(Kind::FeedRebalance, seeds() * 2 / 5, &required);
 }
 
 #[test]
@@ -255,7 +256,7 @@ fn serializable_transactions_are_as_if_one_after_the_other() {
 
 #[test]
 fn reads_of_newest_versions_have_their_place_in_the_order() {
-    let wanted = [
+    let required = [
         "slow syncs",
         "stalled syncs",
         "standing clocks",
@@ -266,20 +267,20 @@ fn reads_of_newest_versions_have_their_place_in_the_order() {
         "commits in one phase",
         "locks of async commits",
     ];
-    suite_of(Kind::AppendContended, seeds(), &wanted);
+    suite_of(Kind::AppendContended, seeds(), &required);
 }
 
 #[test]
 fn transactions_of_one_snapshot_show_nothing_but_write_skew() {
     // Other suites cover all faults. This one only tests the isolation level.
-    let wanted = ["crashes", "lists read and appended to", "lists appended to by somebody else"];
-    suite_of(Kind::AppendSnapshot, (seeds() / 2).max(1), &wanted);
+    let required = ["crashes", "lists read and appended to", "lists appended to by somebody else"];
+    suite_of(Kind::AppendSnapshot, (seeds() / 2).max(1), &required);
 }
 
 #[test]
 fn transactions_that_see_what_is_committed_do_not_go_round_in_circles() {
-    let wanted = ["crashes", "lists read and appended to", "locks of async commits"];
-    suite_of(Kind::AppendCommitted, (seeds() / 2).max(1), &wanted);
+    let required = ["crashes", "lists read and appended to", "locks of async commits"];
+    suite_of(Kind::AppendCommitted, (seeds() / 2).max(1), &required);
 }
 
 #[cfg(feature = "sql")]
@@ -337,7 +338,7 @@ fn registers_in_sql_are_linearizable_on_starved_nodes() {
 fn money_is_neither_made_nor_lost_in_sql() {
     // Do not require splits and merges, which never happen because this workload supplies no split keys.
     let faults = FAULTS.iter().copied().filter(|fault| !["splits", "merges"].contains(fault));
-    let wanted: Vec<_> = faults
+    let required: Vec<_> = faults
         .chain([
             "exiles",
             "gateways started",
@@ -351,7 +352,7 @@ fn money_is_neither_made_nor_lost_in_sql() {
             "commits of unknown outcome",
         ])
         .collect();
-    suite_of(Kind::SqlBank, seeds(), &wanted);
+    suite_of(Kind::SqlBank, seeds(), &required);
 }
 
 #[cfg(feature = "sql")]
@@ -421,7 +422,7 @@ fn children_have_parents() {
 #[test]
 fn rows_are_found_by_indexes_whatever_schema_they_were_written_by() {
     // This workload injects only a few long faults, so it need not cover all of `FAULTS`.
-    let wanted = [
+    let required = [
         "absences",
         "crashes",
         "gateways started",
@@ -433,7 +434,7 @@ fn rows_are_found_by_indexes_whatever_schema_they_were_written_by() {
         "indexes built concurrently",
         "refused for a change of the schema",
     ];
-    suite_of(Kind::IndexBuild, seeds(), &wanted);
+    suite_of(Kind::IndexBuild, seeds(), &required);
 }
 
 #[cfg(feature = "sql")]
@@ -499,7 +500,7 @@ fn the_past_is_the_same_on_every_replica() {
 fn money_stays_while_regions_split_and_move() {
     // This workload has five nodes and runs twice as long, so each seed costs five times as much. It therefore runs
     // fewer seeds, and need not cover every fault.
-    let wanted = [
+    let required = [
         "crashes",
         "elections",
         "transfers",
@@ -509,13 +510,13 @@ fn money_stays_while_regions_split_and_move() {
         "memberships changed by PD",
         "leaders moved by PD",
     ];
-    suite_of(Kind::Rebalance, (seeds() * 2 / 5).max(1), &wanted);
+    suite_of(Kind::Rebalance, (seeds() * 2 / 5).max(1), &required);
 }
 
 #[cfg(feature = "sql")]
 #[test]
 fn regions_end_where_their_policies_say() {
-    let wanted = [
+    let required = [
         "crashes",
         "memberships changed by PD",
         "leaders moved by PD",
@@ -527,5 +528,5 @@ fn regions_end_where_their_policies_say() {
         "placed tables truncated",
         "placed rows added",
     ];
-    suite_of(Kind::Placement, (seeds() * 2 / 5).max(1), &wanted);
+    suite_of(Kind::Placement, (seeds() * 2 / 5).max(1), &required);
 }

@@ -32,14 +32,14 @@ pub fn cause(comparison: &Comparison) -> Option<usize> {
 /// Returns whether a step runs PL/pgSQL: through the objects that it uses, or the triggers, defaults, policies and
 /// rules of the tables that it writes.
 fn runs_plpgsql(steps: &[Step], at: usize) -> bool {
-    let own = expand(steps, steps[at].tree.effects());
+    let own_effects = expand(steps, steps[at].tree.effects());
     let is_attached = |effect: &&Effect| match effect {
         Effect::Writes(table) => {
             expand(steps, effects_of_steps_with(steps, &Effect::AttachesTo(*table))).contains(&&Effect::PlPgSql)
         }
         _ => false,
     };
-    !steps[at].is_definition() && (own.contains(&&Effect::PlPgSql) || own.iter().any(is_attached))
+    !steps[at].is_definition() && (own_effects.contains(&&Effect::PlPgSql) || own_effects.iter().any(is_attached))
 }
 
 fn effects_of_steps_with<'a>(steps: &'a [Step], effect: &Effect) -> Vec<&'a Effect> {

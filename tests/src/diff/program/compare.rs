@@ -202,18 +202,18 @@ impl Comparison {
     /// Returns whether a step's statement names one partition while another session's open transaction has detached a
     /// different partition.
     fn names_sibling_of_detached(&self, step: usize) -> bool {
-        let (own, others) = (self.flaredb.steps[step].tree.effects(), self.effects_of_open_blocks(step));
-        own.contains(&&Effect::NamesPartition)
+        let (own_effects, others) = (self.flaredb.steps[step].tree.effects(), self.effects_of_open_blocks(step));
+        own_effects.contains(&&Effect::NamesPartition)
             && others
                 .iter()
-                .any(|effect| matches!(effect, Effect::Detaches(name) if !own.contains(&&Effect::Uses(name.clone()))))
+                .any(|effect| matches!(effect, Effect::Detaches(name) if !own_effects.contains(&&Effect::Uses(name.clone()))))
     }
 
     /// Returns whether one session runs REINDEX on a table that a concurrent session does not write. One of the two is
     /// the statement at `step`, and the other is any open transaction of another session.
     fn is_reader_beside_reindex(&self, step: usize) -> bool {
-        let (own, others) = (self.flaredb.steps[step].tree.effects(), self.effects_of_open_blocks(step));
-        [(&own, &others), (&others, &own)].into_iter().any(|(rebuilder, reader)| {
+        let (own_effects, others) = (self.flaredb.steps[step].tree.effects(), self.effects_of_open_blocks(step));
+        [(&own_effects, &others), (&others, &own_effects)].into_iter().any(|(rebuilder, reader)| {
             rebuilder
                 .iter()
                 .any(|effect| matches!(effect, Effect::Reindexes(id) if !reader.contains(&&Effect::Writes(*id))))

@@ -80,7 +80,7 @@ impl Connection {
             frontend::query(sql, &mut self.output)?;
             return self.exchange(if let Action::Copy(data) = action { data } else { "" }).await;
         };
-        let position = self.prepared.iter().position(|known| known == sql);
+        let position = self.prepared.iter().position(|candidate| candidate == sql);
         let name = position.unwrap_or(self.prepared.len()).to_string();
         if position.is_none() {
             frontend::parse(&name, sql, [Type::INT4.oid()], &mut self.output)?;

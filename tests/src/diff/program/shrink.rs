@@ -93,20 +93,20 @@ impl<'a> Shrinker<'a> {
     /// whether it did. A COMMIT or ROLLBACK is removed together with its BEGIN.
     async fn remove(&mut self, is_removed: impl Fn(usize) -> bool) -> Result<bool> {
         let mut open = Vec::new();
-        let mut kept: Vec<usize> = Vec::new();
+        let mut kept_positions: Vec<usize> = Vec::new();
         for (at, step) in self.program.iter().enumerate() {
             if step.ends_block() {
-                kept.extend(open.contains(&step.session).then_some(at));
+                kept_positions.extend(open.contains(&step.session).then_some(at));
                 open.retain(|session| *session != step.session);
             } else if !is_removed(at) {
                 open.extend(matches!(step.action, Action::Begin(_)).then_some(step.session));
-                kept.push(at);
+                kept_positions.push(at);
             }
         }
-        let candidate = Vec::from_iter(kept.iter().map(|&at| self.program[at].clone()));
+        let candidate = Vec::from_iter(kept_positions.iter().map(|&at| self.program[at].clone()));
         let is_smaller = candidate.len() < self.program.len() && self.attempt(candidate).await?;
         if is_smaller {
-            self.origins = kept.iter().map(|&at| self.origins[at]).collect();
+            self.origins = kept_positions.iter().map(|&at| self.origins[at]).collect();
         }
         Ok(is_smaller)
     }

@@ -69,7 +69,7 @@ impl Step {
 
     /// Creates a step that runs BEGIN, COMMIT or ROLLBACK. Panics for any other `action`.
     pub fn control(session: char, action: Action) -> Step {
-        let found = TRANSACTION_CONTROL.into_iter().find(|(known, _)| *known == action);
+        let found = TRANSACTION_CONTROL.into_iter().find(|(candidate, _)| *candidate == action);
         Step { session, action, tree: found.expect("transaction control").1.into() }
     }
 
@@ -90,7 +90,7 @@ impl Step {
         } else if let Some((sql, data)) = text.rsplit_once(" \\data ") {
             (sql, Action::Copy(data.to_owned()))
         } else {
-            let control = TRANSACTION_CONTROL.into_iter().find(|(_, known)| *known == text);
+            let control = TRANSACTION_CONTROL.into_iter().find(|(_, candidate)| *candidate == text);
             (text, control.map_or(Action::Simple, |(action, _)| action))
         };
         Ok(Step { session: name.parse()?, action, tree: sql.into() })
@@ -116,8 +116,8 @@ pub fn parse(script: &str) -> Result<Vec<Step>> {
 
 /// If the step at `position` is inside a transaction block, returns the position of its BEGIN and its isolation level.
 pub fn block_of(steps: &[Step], position: usize) -> Option<(usize, Isolation)> {
-    let own = (0..position).rev().filter(|&at| steps[at].session == steps[position].session);
-    let begins = own.take_while(|&at| !steps[at].ends_block()).filter_map(|at| match steps[at].action {
+    let session_steps = (0..position).rev().filter(|&at| steps[at].session == steps[position].session);
+    let begins = session_steps.take_while(|&at| !steps[at].ends_block()).filter_map(|at| match steps[at].action {
         Action::Begin(level) => Some((at, level)),
         _ => None,
     });

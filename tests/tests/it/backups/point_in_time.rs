@@ -44,8 +44,8 @@ fn json(command: &mut Command) -> Result<Value> {
 }
 
 /// Waits until the status of the schedule meets a condition, and returns that status.
-pub(crate) async fn status_when(node: &Node, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
-    wait::until(what, READY_LIMIT, || async {
+pub(crate) async fn status_when(node: &Node, description: &str, holds: impl Fn(&Value) -> bool) -> Value {
+    wait::until(description, READY_LIMIT, || async {
         let status = json(node.command("backup").args(["schedule", "show"]))?;
         ensure!(holds(&status), "{status}");
         Ok(status)

@@ -12,10 +12,10 @@ use tests::{
 /// The time limit for `/readyz` to report a failure: the target of 5 s, plus slack for a busy machine.
 const NOTICED_WITHIN: Duration = Duration::from_secs(8);
 
-async fn until_readyz_says(node: &Node, wanted: &str, limit: Duration) {
-    wait::until(wanted, limit, || async {
+async fn until_readyz_says(node: &Node, expected: &str, limit: Duration) {
+    wait::until(expected, limit, || async {
         let body = node.get("http", "/readyz", &[]).unwrap_or_else(|error| error.to_string());
-        ensure!(body.contains(wanted), "{body}");
+        ensure!(body.contains(expected), "{body}");
         Ok(())
     })
     .await;

@@ -91,14 +91,17 @@ async fn a_wiped_founder_comes_back_as_a_new_store() {
     fs::remove_dir_all(cluster.nodes()[2].data_dir()).expect("its disk is lost");
     cluster.start(2);
     let (first, wiped) = (&cluster.nodes()[0], &cluster.nodes()[2]);
-    let known = wait::until("it is registered again", READY_LIMIT, || async {
-        let known = stores(first)?;
-        ensure!(known.len() == 4, "{known:?}");
-        Ok(known)
+    let registered = wait::until("it is registered again", READY_LIMIT, || async {
+        let known_stores = stores(first)?;
+        ensure!(known_stores.len() == 4, "{known_stores:?}");
+        Ok(known_stores)
     })
     .await;
-    let at_its_address: Vec<_> = known.iter().filter(|(_, (address, _))| *address == wiped.address()).collect();
-    assert!(matches!(at_its_address[..], [(id, _)] if *id > 3), "under a new id, and nobody else is there: {known:?}");
+    let at_its_address: Vec<_> = registered.iter().filter(|(_, (address, _))| *address == wiped.address()).collect();
+    assert!(
+        matches!(at_its_address[..], [(id, _)] if *id > 3),
+        "under a new id, and nobody else is there: {registered:?}"
+    );
     wait::until("it follows the cluster", READY_LIMIT, || async {
         ensure!(stores(wiped)? == stores(first)?, "it sees another cluster");
         Ok(())
@@ -132,9 +135,10 @@ async fn a_node_outside_the_list_joins_and_answers() {
     let (newcomer, first) = (StandaloneNode::new(), &cluster.nodes()[0]);
     let _process = newcomer.spawn(&[first.address()]);
     wait::until("both say that it is there", READY_LIMIT, || async {
-        let known = stores(first)?;
-        let state = known.values().find(|(address, _)| *address == newcomer.listen.address()).map(|(_, s)| s.as_str());
-        ensure!(known.len() == 2 && state == Some("up"), "{known:?}");
+        let known_stores = stores(first)?;
+        let state =
+            known_stores.values().find(|(address, _)| *address == newcomer.listen.address()).map(|(_, s)| s.as_str());
+        ensure!(known_stores.len() == 2 && state == Some("up"), "{known_stores:?}");
         let status = Command::new(binary())
             .args(["ctl", "--endpoint", &newcomer.listen.address(), "cluster", "status"])
             .output()?;
@@ -169,10 +173,10 @@ async fn a_node_joins_while_pd_is_on_no_founder() {
 async fn sigterm_hands_every_leadership_over_first() {
     let mut cluster = Cluster::launch(3);
     founded(&cluster).await;
-    let known = stores(&cluster.nodes()[2]).expect("PD answers");
+    let known_stores = stores(&cluster.nodes()[2]).expect("PD answers");
     for index in 0..2 {
         let address = cluster.nodes()[index].address();
-        let (&gone, _) = known.iter().find(|(_, (at, _))| *at == address).expect("a founder");
+        let (&gone, _) = known_stores.iter().find(|(_, (at, _))| *at == address).expect("a founder");
         let status = cluster.terminate(index);
         assert_eq!(status.code(), Some(0));
         let log = cluster.nodes()[index].log();

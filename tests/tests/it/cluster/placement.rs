@@ -39,11 +39,11 @@ fn leaders(node: &Node) -> Result<BTreeMap<u64, usize>> {
 }
 
 /// The id of the store at a node's address.
-pub(crate) fn store_of(asked: &Node, node: &Node) -> Result<u64> {
-    let list = asked.ctl(&["store", "list"])?;
+pub(crate) fn store_of(asked_node: &Node, node: &Node) -> Result<u64> {
+    let list = asked_node.ctl(&["store", "list"])?;
     let rows = list.as_array().context("a list")?;
-    let own = rows.iter().find(|row| row["address"] == node.address().as_str() && row["state"] == "up");
-    own.and_then(|row| row["id"].as_u64()).with_context(|| format!("{} is not there: {list}", node.address()))
+    let store_row = rows.iter().find(|row| row["address"] == node.address().as_str() && row["state"] == "up");
+    store_row.and_then(|row| row["id"].as_u64()).with_context(|| format!("{} is not there: {list}", node.address()))
 }
 
 /// Returns the stores of each region's voters. Learners and members of a joint configuration are not counted.
@@ -154,10 +154,10 @@ async fn regions_are_split_and_led_by_hand() {
     node.ctl(&["scheduler", "disable", "balance-leader"]).expect("switches");
     for store in ["1", "2", "3"] {
         // On a busy machine a peer may briefly appear unresponsive, and the transfer is then refused.
-        let shown =
+        let output =
             wait::until("it is moved", CHANGE_LIMIT, || async { node.ctl(&["region", "transfer-leader", &id, store]) })
                 .await;
-        assert_eq!(shown["leader_store"].to_string(), store);
+        assert_eq!(output["leader_store"].to_string(), store);
     }
     node.ctl(&["scheduler", "enable", "balance-leader"]).expect("switches");
     let done = node.ctl(&["operator", "list", "--all", "--region", &id]).expect("a list");
@@ -173,11 +173,11 @@ async fn regions_are_split_and_led_by_hand() {
 
 /// Splits region `id` in half, and returns the ids of both halves.
 async fn halves(node: &Node, id: &str) -> (String, String) {
-    let known: BTreeSet<_> = regions(node).expect("a list").iter().map(|r| r["id"].to_string()).collect();
+    let region_ids: BTreeSet<_> = regions(node).expect("a list").iter().map(|r| r["id"].to_string()).collect();
     node.ctl(&["region", "split", id, "--at-half"]).expect("splits");
     let new = wait::until("the other half is led", CHANGE_LIMIT, || async {
         leaders(node)?;
-        let ids = regions(node)?.iter().map(|r| r["id"].to_string()).find(|id| !known.contains(id));
+        let ids = regions(node)?.iter().map(|r| r["id"].to_string()).find(|id| !region_ids.contains(id));
         ids.context("there is no new region")
     })
     .await;
@@ -194,8 +194,8 @@ async fn regions_are_merged_by_hand_under_load_and_over_a_kill() {
     let before = regions(node).expect("a list").len();
     // Test region merges in both directions: into the left neighbour, and into the right one.
     let (left, right) = halves(node, &id).await;
-    let shown = node.ctl(&["region", "merge", &right, &left]).expect("merges");
-    assert_eq!(shown["id"].to_string(), left);
+    let output = node.ctl(&["region", "merge", &right, &left]).expect("merges");
+    assert_eq!(output["id"].to_string(), left);
     let (left, right) = halves(node, &left).await;
     node.ctl(&["region", "merge", &left, &right]).expect("merges");
     assert_eq!(regions(node).expect("a list").len(), before);
@@ -263,8 +263,8 @@ async fn stores_that_are_down_get_nothing() {
     cluster.kill(index);
     let (node, to) = (&cluster.nodes()[0], id.to_string());
     wait::until("its silence is noticed", CHANGE_LIMIT, || async {
-        let shown = node.ctl(&["store", "show", &to])?;
-        ensure!(shown["state"] != "up", "{shown}");
+        let output = node.ctl(&["store", "show", &to])?;
+        ensure!(output["state"] != "up", "{output}");
         Ok(())
     })
     .await;
@@ -273,8 +273,8 @@ async fn stores_that_are_down_get_nothing() {
     cluster.kill(2);
     let node = &cluster.nodes()[0];
     wait::until("its silence is noticed", CHANGE_LIMIT, || async {
-        let shown = node.ctl(&["store", "show", &dead])?;
-        ensure!(shown["state"] != "up", "{shown}");
+        let output = node.ctl(&["store", "show", &dead])?;
+        ensure!(output["state"] != "up", "{output}");
         leaders(node).map(drop)
     })
     .await;
@@ -367,12 +367,12 @@ async fn a_store_is_drained_and_removed_under_load() {
     let client = cluster.nodes()[1].connect().await.expect("it serves");
     let found: i64 = client.query_one("SELECT count(*) FROM written", &[]).await.expect("reads").get(0);
     assert!(written > 0 && found == written, "{found} rows, {written} were acknowledged");
-    let shown: i64 = client
+    let removed_count: i64 = client
         .query_one("SELECT count(*) FROM flaredb.stores WHERE state = 'removed'", &[])
         .await
         .expect("reads")
         .get(0);
-    assert_eq!(shown, 1);
+    assert_eq!(removed_count, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

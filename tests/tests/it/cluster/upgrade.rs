@@ -72,8 +72,8 @@ async fn restart_as(cluster: &mut Cluster, index: usize, build: &str) {
 fn modification_times(directory: &Path) -> BTreeMap<std::path::PathBuf, SystemTime> {
     let of_entry = |entry: std::io::Result<fs::DirEntry>| {
         let path = entry.expect("an entry").path();
-        let own = (path.clone(), path.metadata().and_then(|metadata| metadata.modified()).expect("a time"));
-        if path.is_dir() { modification_times(&path) } else { BTreeMap::from([own]) }
+        let file_version = (path.clone(), path.metadata().and_then(|metadata| metadata.modified()).expect("a time"));
+        if path.is_dir() { modification_times(&path) } else { BTreeMap::from([file_version]) }
     };
     fs::read_dir(directory).expect("a directory").flat_map(of_entry).collect()
 }

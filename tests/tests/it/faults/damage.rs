@@ -22,7 +22,7 @@ const DISK_FAILED: i32 = 74;
 
 fn largest_file(directory: &Path, extension: &str) -> PathBuf {
     let paths = fs::read_dir(directory).expect("a folder").map(|entry| entry.expect("an entry").path());
-    let matching = paths.filter(|path| path.extension().is_some_and(|own| own == extension));
+    let matching = paths.filter(|path| path.extension().is_some_and(|file_extension| file_extension == extension));
     matching.max_by_key(|path| path.metadata().map_or(0, |metadata| metadata.len())).expect("a file")
 }
 

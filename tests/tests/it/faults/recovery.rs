@@ -85,8 +85,8 @@ async fn a_cluster_that_lost_its_quorum_goes_on_with_one_store() {
     client.batch_execute("CREATE TABLE later (id int PRIMARY KEY)").await.expect("schema changes");
     assert!(node.log().contains("unsafe recovery was carried out here"));
     for id in ids {
-        let shown = node.ctl(&["store", "list"]).expect("a list");
-        let row = shown.as_array().and_then(|l| l.iter().find(|r| r["id"] == id).cloned());
+        let output = node.ctl(&["store", "list"]).expect("a list");
+        let row = output.as_array().and_then(|l| l.iter().find(|r| r["id"] == id).cloned());
         assert_eq!(row.expect("it stays on the list")["state"], "removed");
     }
 

@@ -76,9 +76,9 @@ impl RunningLoad {
     }
 
     /// Waits for `more` further acknowledged writes. Returns how long that took.
-    async fn progress(&self, what: &str, more: usize, limit: Duration) -> Duration {
+    async fn progress(&self, description: &str, more: usize, limit: Duration) -> Duration {
         let (watch, before) = (Stopwatch::start(), self.load.acknowledged());
-        wait::until(what, limit, || async {
+        wait::until(description, limit, || async {
             let now = self.load.acknowledged();
             ensure!(now >= before + more, "{} of {more} writes acknowledged", now - before);
             Ok(())

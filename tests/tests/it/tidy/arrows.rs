@@ -148,9 +148,9 @@ fn crates_point_down() {
 fn walls_hold() {
     let mut findings = Vec::new();
     for (package, dependencies) in packages() {
-        for (wall, allowed, why) in WALLS {
+        for (wall, allowed, reason) in WALLS {
             if dependencies.iter().any(|d| d == wall) && !allowed.contains(&package.as_str()) {
-                findings.push(format!("{package} must not link {wall}: {why}"));
+                findings.push(format!("{package} must not link {wall}: {reason}"));
             }
         }
     }

@@ -37,9 +37,9 @@ fn datafusion_is_compiled_once() {
     let whole = features(&["--workspace"]);
     for package in ["columnar", "session", "server"] {
         let mut differ = Vec::new();
-        for (name, known) in features(&["-p", package]) {
-            if below.contains_key(&name) && whole.get(&name) != Some(&known) {
-                differ.push(format!("{name}: {known:?}, in the workspace {:?}", whole.get(&name)));
+        for (name, enabled) in features(&["-p", package]) {
+            if below.contains_key(&name) && whole.get(&name) != Some(&enabled) {
+                differ.push(format!("{name}: {enabled:?}, in the workspace {:?}", whole.get(&name)));
             }
         }
         assert!(

@@ -175,9 +175,9 @@ mod tests {
     fn inputs_keep_the_shares_of_the_specification() {
         let mut generator = InputGenerator::new(Size { warehouses: 3, items: 100_000, customers: 3_000 }, 1, 2);
         let inputs: Vec<_> = (0..40_000).map(|_| generator.draw()).collect();
-        let near = |what: &str, cases: Vec<bool>, percent: f64, tolerance: f64| {
+        let near = |description: &str, cases: Vec<bool>, percent: f64, tolerance: f64| {
             let found = 100.0 * cases.iter().filter(|case| **case).count() as f64 / cases.len() as f64;
-            assert!((found - percent).abs() < tolerance, "{what}: {found} %");
+            assert!((found - percent).abs() < tolerance, "{description}: {found} %");
         };
         let others = [Kind::OrderStatus, Kind::Delivery, Kind::StockLevel].map(|kind| (kind, 4.0));
         for (kind, percent) in [(Kind::NewOrder, 45.0), (Kind::Payment, 43.0)].into_iter().chain(others) {

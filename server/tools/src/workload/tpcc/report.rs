@@ -85,8 +85,8 @@ impl Report {
         self.statements.entry(name).or_default().add(latency);
     }
 
-    pub(super) fn error(&mut self, what: String) {
-        *self.errors.entry(what).or_default() += 1;
+    pub(super) fn error(&mut self, description: String) {
+        *self.errors.entry(description).or_default() += 1;
     }
 
     /// Returns the number of completed transactions of all kinds, including rolled-back New-Orders.

@@ -130,7 +130,7 @@ impl<'a> Terminal<'a> {
                 self.session = Some(session);
                 return Ok(AttemptEnd::Complete(completion));
             }
-            Ok(Err(Failure::WrongAnswer(what))) => bail!("{}: {what}", input.kind().name()),
+            Ok(Err(Failure::WrongAnswer(description))) => bail!("{}: {description}", input.kind().name()),
             Ok(Err(Failure::Server(error))) => Some(error),
             Err(_) => None,
         };

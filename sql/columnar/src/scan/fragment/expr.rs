@@ -109,7 +109,7 @@ impl Encoder {
     }
 
     fn kind(&mut self, expr: &dyn PhysicalExpr) -> Option<(Kind, usize)> {
-        let position = |operator: &Operator| OPERATORS.iter().position(|known| known == operator);
+        let position = |operator: &Operator| OPERATORS.iter().position(|candidate| candidate == operator);
         Some(if let Some(column) = expr.downcast_ref::<Column>() {
             (Kind::Column, column.index())
         } else if let Some(literal) = expr.downcast_ref::<Literal>() {

@@ -63,8 +63,8 @@ impl<'a> Chain<'a> {
             for condition in split_conjunction(filter.predicate()) {
                 chain.conditions.push(chain.inlined(condition)?);
             }
-            if let Some(kept) = filter.projection() {
-                chain.columns = kept.iter().map(|at| chain.columns.get(*at).cloned()).collect::<Option<_>>()?;
+            if let Some(projection) = filter.projection() {
+                chain.columns = projection.iter().map(|at| chain.columns.get(*at).cloned()).collect::<Option<_>>()?;
             }
             return Some(chain);
         }

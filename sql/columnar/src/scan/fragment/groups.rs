@@ -83,8 +83,9 @@ impl Grouping {
         let mut types = keys.iter().map(|key| key.data_type(&decoder.schema).ok()).collect::<Option<Vec<_>>>()?;
         let mut calls = Vec::with_capacity(spec.calls.len());
         for call in &spec.calls {
-            let known = [count_udaf, sum_udaf, min_udaf, max_udaf, avg_udaf, bool_and_udaf, bool_or_udaf];
-            let function = known.into_iter().map(|function| function()).find(|known| known.name() == call.function)?;
+            let functions = [count_udaf, sum_udaf, min_udaf, max_udaf, avg_udaf, bool_and_udaf, bool_or_udaf];
+            let function =
+                functions.into_iter().map(|function| function()).find(|candidate| candidate.name() == call.function)?;
             let builder = AggregateExprBuilder::new(function, decoder.exprs(&call.arguments)?);
             let function = builder.schema(Arc::clone(&decoder.schema)).alias(&call.function).build().ok()?;
             let state =
@@ -153,16 +154,16 @@ impl Groups {
             // Apply FILTER before evaluating the arguments, which may fail for the rows that it excludes.
             let holds = evaluated(filter.as_slice(), rows)?.pop();
             let holds = holds.as_deref().map(as_boolean_array).transpose()?;
-            let own = holds.map_or_else(|| Ok(rows.clone()), |holds| filter_record_batch(rows, holds))?;
-            let arguments = evaluated(&function.expressions(), &own)?;
+            let filtered_rows = holds.map_or_else(|| Ok(rows.clone()), |holds| filter_record_batch(rows, holds))?;
+            let arguments = evaluated(&function.expressions(), &filtered_rows)?;
             match (&mut *self, holds) {
                 (Groups::One(states), _) => states[at].update_batch(&arguments)?,
                 (Groups::Many { keys, states, places }, None) => {
                     states[at].update_batch(&arguments, places, None, keys.len())?;
                 }
                 (Groups::Many { keys, states, places }, Some(holds)) => {
-                    let kept = places.iter().zip(holds).filter(|(_, holds)| *holds == Some(true));
-                    let places = Vec::from_iter(kept.map(|(place, _)| *place));
+                    let kept_places = places.iter().zip(holds).filter(|(_, holds)| *holds == Some(true));
+                    let places = Vec::from_iter(kept_places.map(|(place, _)| *place));
                     states[at].update_batch(&arguments, &places, None, keys.len())?;
                 }
             }

@@ -17,13 +17,14 @@ impl DatabaseCopy<'_> {
     fn is_rehashed(&self, old: &TableDescriptor) -> SqlResult<bool> {
         let new = self.stored(old)?;
         let partition = new.family.partition.as_ref();
-        let Some(partition) = partition.filter(|own| own.constraint.contains(pg::SATISFIES_HASH_PARTITION)) else {
+        let Some(partition) = partition.filter(|partition| partition.constraint.contains(pg::SATISFIES_HASH_PARTITION))
+        else {
             return Ok(false);
         };
         let constraint = Expression::check(&partition.constraint, &new)?;
         let types = Vec::from_iter(constraint.columns().map(|at| new.columns[at].column_type.pg_type.below_domains()));
         Ok(constraint.calls_users()
-            || types.iter().any(|own| own.is_named() || pg::oids::definer_of_type(own.oid()).is_some()))
+            || types.iter().any(|pg_type| pg_type.is_named() || pg::oids::definer_of_type(pg_type.oid()).is_some()))
     }
 
     /// Returns the leaves of each partition tree that has such a constraint, in the order of their keys.
@@ -61,7 +62,7 @@ impl DatabaseCopy<'_> {
         partitions: &[Table],
         source: &mut dyn RecordSource,
     ) -> SqlResult<Vec<Table>> {
-        let ranges = Vec::from_iter(partitions.iter().map(|own| own.rows()));
+        let ranges = Vec::from_iter(partitions.iter().map(|partition| partition.rows()));
         let (mut copies, mut read, mut written) = (Vec::new(), 0, 0);
         for partition in partitions {
             let (new, settings) = (Arc::new(self.add_table(partition)?.new), self.owner_settings(partition));

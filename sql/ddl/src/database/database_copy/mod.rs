@@ -154,27 +154,27 @@ impl DatabaseCopy<'_> {
     /// Copies owners, privileges and policies.
     async fn copy_protections(&mut self) -> SqlResult<()> {
         let SourceDatabase { all, database, kind } = self.original;
-        let (own, of_database) = (Securable::database(self.new), all.protection(&Securable::database(database)));
+        let (securable, of_database) = (Securable::database(self.new), all.protection(&Securable::database(database)));
         // A template passes on only its default privileges, which are stored with the database's own ACL.
         let of_database = match kind {
             SourceKind::Backup => Protection::clone(&of_database),
             SourceKind::Template => Protection {
                 defaults: of_database.defaults.clone(),
-                ..Protection::clone(&self.pending.catalog.protection(&own))
+                ..Protection::clone(&self.pending.catalog.protection(&securable))
             },
         };
         let mut of_objects = Vec::from_iter(all.protections().range((database.id, 0)..=(database.id, u32::MAX)));
         of_objects.retain(|((_, oid), _)| pg::oids::object_of(*oid).is_none_or(|id| self.old.has(id)));
-        let missing = self
-            .roles
-            .missing(|role| of_database.mentions(role) || of_objects.iter().any(|(_, known)| known.mentions(role)));
+        let missing = self.roles.missing(|role| {
+            of_database.mentions(role) || of_objects.iter().any(|(_, protection)| protection.mentions(role))
+        });
         self.roles.create(self.gateway.client(), self.pending, missing).await?;
         for ((_, oid), protection) in of_objects {
             let after = Some(Arc::new(self.roles.protection(self.ids.protection(Protection::clone(protection)))));
             let change = ProtectionChange { before: None, after };
             self.pending.changes.protections.insert((self.new.id, self.ids.oid(*oid)), change);
         }
-        self.pending.protect(&own, self.roles.protection(of_database));
+        self.pending.protect(&securable, self.roles.protection(of_database));
         Ok(())
     }
 
@@ -206,7 +206,11 @@ impl DatabaseCopy<'_> {
             self.copy.put_object(Arc::clone(database));
         }
         let changes = &mut self.pending.changes;
-        for object in self.old.objects().filter(|own| own.kind != ObjectKind::Database && is_permanent(&own.schema)) {
+        for object in self
+            .old
+            .objects()
+            .filter(|candidate| candidate.kind != ObjectKind::Database && is_permanent(&candidate.schema))
+        {
             let object = self.ids.object(ObjectDescriptor::clone(object));
             let schema = database::stored(new, &object.schema);
             changes.namesakes.insert(object.id);
@@ -295,7 +299,7 @@ impl DatabaseCopy<'_> {
         let new_oid = |oid| self.ids.oid(oid);
         Ok(match kind {
             SystemRecord::SequenceValue(id) => {
-                self.copy.sequence(id).map(|own| (store::sequence_value_key(own), stored))
+                self.copy.sequence(id).map(|sequence| (store::sequence_value_key(sequence), stored))
             }
             SystemRecord::RowCount(id) => Some((statistics_key(PARTITIONED_ROWS, id), stored)),
             SystemRecord::Columns(id) => {

@@ -222,7 +222,9 @@ impl<'a> ModifyTableCall<'a, '_> {
 
     /// Checks a row against the row-level security policies of `kind`. Fails with 42501 if they forbid it.
     pub(super) fn check_policy(&mut self, kind: RowCheck, table: &ResultTable, row: &[Datum]) -> SqlResult<()> {
-        let Some((_, check)) = self.node.policies.iter().find(|(known, _)| *known == kind) else { return Ok(()) };
+        let Some((_, check)) = self.node.policies.iter().find(|(candidate, _)| *candidate == kind) else {
+            return Ok(());
+        };
         let is_old = matches!(kind, RowCheck::BeforeUpdate | RowCheck::BeforeDelete);
         let failed =
             self.failed_condition(check, if is_old { Row::Old(table, row) } else { Row::Stored(table, row) })?;
@@ -254,7 +256,10 @@ impl<'a> ModifyTableCall<'a, '_> {
             Row::Stored(table, row) | Row::Old(table, row) => {
                 let named = self.node.relation.table.as_ref().unwrap_or(table.table());
                 let mut as_named = vec![Datum::Null; named.columns.len()];
-                named.visible().zip(&table.positions).for_each(|((at, _), own)| as_named[at] = row[*own].clone());
+                named
+                    .visible()
+                    .zip(&table.positions)
+                    .for_each(|((at, _), position)| as_named[at] = row[*position].clone());
                 return Ok(failing_row(named, &as_named));
             }
         };
@@ -264,10 +269,10 @@ impl<'a> ModifyTableCall<'a, '_> {
             WriteCommand::Delete | WriteCommand::Nothing => Vec::new(),
         };
         let (names, session_snapshot) = (&self.node.relation.names, self.execution.runtime.session_snapshot);
-        let shown = columns.iter().zip(values).map(|(column, value)| {
+        let texts = columns.iter().zip(values).map(|(column, value)| {
             Ok(names.output(column.expr().ty, value, session_snapshot)?.unwrap_or("null".into()))
         });
-        Ok(format!("Failing row contains ({}).", shown.collect::<SqlResult<Vec<String>>>()?.join(", ")))
+        Ok(format!("Failing row contains ({}).", texts.collect::<SqlResult<Vec<String>>>()?.join(", ")))
     }
 
     /// Passes the current row to a view's INSTEAD OF triggers. Returns `false` if one of them skipped it.

@@ -116,7 +116,8 @@ impl ModifyTableCall<'_, '_> {
             _ => node.on_conflict.is_some() && node.relation.table.is_some(),
         };
         let interleaves = || {
-            effects.is_observed || (effects.is_volatile && node.scalars().iter().any(|own| pg::is_volatile(own.expr())))
+            effects.is_observed
+                || (effects.is_volatile && node.scalars().iter().any(|scalar| pg::is_volatile(scalar.expr())))
         };
         has_use
             && (self.state.row_number >= UNBATCHED_ROWS || (self.state.is_only_write && !effects.is_observed))
@@ -139,7 +140,7 @@ impl ModifyTableCall<'_, '_> {
     fn lock_batch(&mut self, identity: &RowIdentity, value: ColumnId) -> SqlResult<()> {
         let (reader, input) = (&self.session.reader, &self.node.input);
         let mut count = self.state.rows.len().min(self.state.locks.window.unwrap_or(BATCH_ROWS));
-        let (mut wanted, mut places, mut batch_txn) = (Vec::with_capacity(count), Vec::with_capacity(count), None);
+        let (mut requests, mut places, mut batch_txn) = (Vec::with_capacity(count), Vec::with_capacity(count), None);
         for at in 0..count {
             let column = |column| self.state.rows.value(input, at, column);
             let Some((oid, key)) = row_address(column(identity.table_oid), column(identity.key)) else { continue };
@@ -151,18 +152,18 @@ impl ModifyTableCall<'_, '_> {
                 && std::ptr::eq(*batch_txn.get_or_insert(txn), txn)
                 && let Ok(Some(mode)) = self.expected_mode(&table, at, &key, value)
             {
-                wanted.push((key, mode));
+                requests.push((key, mode));
                 places.push(at);
             }
         }
         let txn = batch_txn.unwrap_or(reader.main());
-        let rows = self.execution.wait(self.session.constraints.locking.lock_free_prefix(txn, &wanted, false))?;
+        let rows = self.execution.wait(self.session.constraints.locking.lock_free_prefix(txn, &requests, false))?;
         count = places.get(rows.len()).map_or(count, |blocked| blocked + 1);
         let locks = &mut self.state.locks;
         locks.note_request(txn);
         locks.window = Some(2 * count);
         locks.ahead.resize_with(count, LockState::default);
-        for ((at, (_, mode)), row) in places.into_iter().zip(wanted).zip(rows) {
+        for ((at, (_, mode)), row) in places.into_iter().zip(requests).zip(rows) {
             locks.ahead[at] = LockState::Granted(mode, row);
         }
         Ok(())
@@ -248,13 +249,13 @@ impl ModifyTableCall<'_, '_> {
             return Ok(of_own(own_change.unwrap_or_default()));
         }
         let is_known = own_change.is_some() || !self.state.locks.has_spilled_since();
-        let (held, mut row) = match std::mem::replace(&mut self.state.locks.current, LockState::Current(mode)) {
-            LockState::Current(held) if held >= mode && is_known => {
-                self.state.locks.current = LockState::Current(held);
+        let (held_mode, mut row) = match std::mem::replace(&mut self.state.locks.current, LockState::Current(mode)) {
+            LockState::Current(held_mode) if held_mode >= mode && is_known => {
+                self.state.locks.current = LockState::Current(held_mode);
                 return Ok(of_own(own_change.unwrap_or_default()));
             }
             LockState::Current(_) => return Ok(of_own(self.request_lock(txn, key, mode)?.own_change)),
-            LockState::Granted(held, row) if held >= mode && is_known => (held, row),
+            LockState::Granted(held_mode, row) if held_mode >= mode && is_known => (held_mode, row),
             LockState::Granted(..) => (mode, self.request_lock(txn, key, mode)?),
             LockState::None
                 if let Some(change) = own_change
@@ -267,7 +268,7 @@ impl ModifyTableCall<'_, '_> {
                 (mode, self.request_lock(txn, key, mode)?)
             }
         };
-        self.state.locks.current = LockState::Current(held);
+        self.state.locks.current = LockState::Current(held_mode);
         row.own_change = own_change.unwrap_or(row.own_change);
         match txn.read_ts_taken().and_then(|snapshot| known_version(snapshot, &row)) {
             Some(version) => Ok(version),
@@ -276,7 +277,7 @@ impl ModifyTableCall<'_, '_> {
                 table.table(),
                 key,
                 row,
-                &locking.request(held, OnLocked::Wait),
+                &locking.request(held_mode, OnLocked::Wait),
             )),
         }
     }

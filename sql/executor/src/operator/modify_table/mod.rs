@@ -136,7 +136,8 @@ fn check_published_tables(node: &ModifyTable, plan: &Plan, catalog: &CatalogSnap
         return Ok(());
     }
     let nodes = if node.kind == WriteKind::Insert { Vec::new() } else { plan.nodes() };
-    let scans = nodes.iter().filter_map(|own| if let NodeKind::Scan(scan) = &*own.kind { Some(scan) } else { None });
+    let scans =
+        nodes.iter().filter_map(|child| if let NodeKind::Scan(scan) = &*child.kind { Some(scan) } else { None });
     let changed = BTreeSet::from_iter(scans.map(|scan| scan.table.id).chain(pg::oids::id_of(node.relation.oid)));
     let mut tables = node.relation.tables().filter(|table| changed.contains(&table.id));
     tables.try_for_each(|table| check_replica_identity(node, table.id, catalog))
@@ -145,7 +146,7 @@ fn check_published_tables(node: &ModifyTable, plan: &Plan, catalog: &CatalogSnap
 /// Fails if a publication forbids one of the statement's operations on the table with this id.
 fn check_replica_identity(node: &ModifyTable, table: u32, catalog: &CatalogSnapshot) -> SqlResult<()> {
     let Some(table) = catalog.by_id(table) else { return Ok(()) };
-    node.relation.operations.iter().try_for_each(|own| catalog.check_replica_identity(table, own.operation))
+    node.relation.operations.iter().try_for_each(|operation| catalog.check_replica_identity(table, operation.operation))
 }
 
 /// Returns whether an UPDATE of a single table assigns a column that a foreign key could reference.

@@ -47,8 +47,8 @@ impl<'a> ModifyTableCall<'a, '_> {
         let Some(search) = rows.first().map(|(table, _)| self.search(table)) else { return Ok(()) };
         let is_alike = |other: ConflictSearch<'_>| std::ptr::eq(other.txn, search.txn) && other.mode == search.mode;
         let alike = rows.iter().filter(|(table, _)| is_alike(self.search(table)));
-        let wanted = Vec::from_iter(alike.map(|(table, keys)| (&*table.target, keys.clone())));
-        self.state.conflicts = self.execution.wait(search.prefetch(&wanted))?;
+        let targets = Vec::from_iter(alike.map(|(table, keys)| (&*table.target, keys.clone())));
+        self.state.conflicts = self.execution.wait(search.prefetch(&targets))?;
         self.state.locks.note_request(search.txn);
         Ok(())
     }

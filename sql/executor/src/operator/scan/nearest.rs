@@ -127,7 +127,7 @@ impl NearestRows {
 
     /// Returns the distance of the row that the current cursor has returned under `key`.
     pub(super) fn distance_of(&mut self, key: &[u8]) -> Value {
-        let found = std::iter::from_fn(|| self.batch.pop_front()).find(|(_, own)| **own == *key);
+        let found = std::iter::from_fn(|| self.batch.pop_front()).find(|(_, candidate)| **candidate == *key);
         found.map_or(Value::Null, |(distance, _)| distance.value())
     }
 

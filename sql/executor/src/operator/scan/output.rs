@@ -117,8 +117,8 @@ impl Output {
         }
         if let Some(locators) = self.locators.as_mut().filter(|locators| !locators.current.is_exact(&node.table)) {
             execution.state.locator_keys().insert(locators.current, key)?;
-            let given = locators.given.get_or_insert_with(|| KeySet::new(&execution.state.spill));
-            if !given.insert(&locators.current.to_bytes())? {
+            let assigned = locators.given.get_or_insert_with(|| KeySet::new(&execution.state.spill));
+            if !assigned.insert(&locators.current.to_bytes())? {
                 return Err(locator::ambiguous());
             }
         }

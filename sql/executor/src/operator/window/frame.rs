@@ -45,14 +45,14 @@ impl Frame {
     pub fn rows(&mut self, rows: &mut PartitionReader) -> SqlResult<FrameRows> {
         self.positions = [self.locate(false, rows)?, self.locate(true, rows)?];
         let ([start, end], current) = (self.positions, self.current..self.current + 1);
-        let (excluded, kept) = match rows.node.frame.frame().exclusion() {
+        let (excluded, retained) = match rows.node.frame.frame().exclusion() {
             FrameExclusion::NoOthers => return Ok([start..end.max(start), 0..0, 0..0]),
             FrameExclusion::CurrentRow => (current, 0..0),
             FrameExclusion::Group => (self.peers(rows)?, 0..0),
             FrameExclusion::Ties => (self.peers(rows)?, current),
         };
         let inside = |position: usize| position.min(end).max(start);
-        Ok([start..excluded.start, kept, excluded.end..end].map(|part| inside(part.start)..inside(part.end)))
+        Ok([start..excluded.start, retained, excluded.end..end].map(|part| inside(part.start)..inside(part.end)))
     }
 
     /// Returns the position of the frame's row number `skipped` (from 0), or of its last row if `skipped` is `None`.

@@ -41,8 +41,8 @@ impl<'a> Rewriter<'a> {
 
     /// Returns true if a relation other than the one with the oid `own` has gained a column called `name`, by ADD or
     /// RENAME COLUMN. An unqualified `name` could then resolve to the wrong column.
-    fn is_contested(&self, name: &str, own: u32) -> bool {
-        let mut others = self.references.addresses.iter().filter(|used| used.column == 0 && used.oid != own);
+    fn is_contested(&self, name: &str, own_relation: u32) -> bool {
+        let mut others = self.references.addresses.iter().filter(|used| used.column == 0 && used.oid != own_relation);
         others.any(|used| self.new_column_names(used.oid).contains(&name))
     }
 
@@ -64,9 +64,10 @@ impl<'a> Rewriter<'a> {
     fn target_column(&self, table: &RangeVar, first: usize, last: usize) -> Option<ColumnUse> {
         let (old, column) = (self.old.relation(relation_oid(self.runtime, table)?)?, self.source.word(last).to_owned());
         let alias = table.alias.as_ref().and_then(|alias| alias.aliasname.as_deref());
-        let own = alias.unwrap_or(old.name.as_str());
-        let qualifier = if last > first { self.source.word(last - 2) } else { own };
-        let origin = (old.oid, old.column_number(&column).filter(|_| qualifier == own || qualifier == "excluded")?);
+        let own_name = alias.unwrap_or(old.name.as_str());
+        let qualifier = if last > first { self.source.word(last - 2) } else { own_name };
+        let origin =
+            (old.oid, old.column_number(&column).filter(|_| qualifier == own_name || qualifier == "excluded")?);
         let name =
             ColumnName { qualifier: qualifier.to_owned(), column, is_table_name: alias.is_none(), is_alias: false };
         Some(ColumnUse { location: 0, origin, names: vec![name], is_target: true })
@@ -76,7 +77,9 @@ impl<'a> Rewriter<'a> {
     pub(super) fn column_ref(&mut self, location: i32, sites: &NameLocations) -> Option<()> {
         let (source, first, place) = (&self.source, self.source.at(location)?, usize::try_from(location).ok()?);
         let (last, uses) = (source.name_end(first), &self.references.columns);
-        if let Some((_, function)) = self.references.functions.iter().find(|(own, _)| *own == place && last > first) {
+        if let Some((_, function)) =
+            self.references.functions.iter().find(|(candidate, _)| *candidate == place && last > first)
+        {
             let (id, name) = (object_of(*function)?, &self.new.catalog().function(*function)?.name);
             let call = format!("{}({}.*)", qualified(&aliases::schema(id), name), source.slice(first, last - 2));
             return self.rename(first, name, &call);
@@ -87,17 +90,24 @@ impl<'a> Rewriter<'a> {
         }
         // A column reference may be missing from the analysed tree, because the analyser merges equal expressions of
         // the select list, GROUP BY and ORDER BY. In that case use another reference with the same text.
-        let is_equal = |own: &&ColumnUse| {
-            source.at(own.location).is_some_and(|at| source.slice(at, source.name_end(at)) == source.slice(first, last))
+        let is_equal = |column_use: &&ColumnUse| {
+            source
+                .at(column_use.location)
+                .is_some_and(|at| source.slice(at, source.name_end(at)) == source.slice(first, last))
         };
-        let analysed = || uses.iter().find(|own| own.location == place).or_else(|| uses.iter().find(is_equal)).cloned();
+        let analysed = || {
+            uses.iter().find(|column_use| column_use.location == place).or_else(|| uses.iter().find(is_equal)).cloned()
+        };
         let target = sites.write_targets.get(&location).and_then(|table| self.target_column(table, first, last));
         let column = target.or_else(analysed)?;
         if source.is(last, "*") && column.origin.1 != 0 {
-            let all = Vec::from_iter(uses.iter().filter(|own| own.location == column.location));
-            let origins = BTreeSet::from_iter(all.iter().map(|own| own.origin.0));
-            if self.mode == RenameMode::Aliases || origins.iter().any(|own| !self.new_column_names(*own).is_empty()) {
-                let list = self.column_list(&all, first, sites.targets.iter().any(|(own, _)| *own == location));
+            let all = Vec::from_iter(uses.iter().filter(|column_use| column_use.location == column.location));
+            let origins = BTreeSet::from_iter(all.iter().map(|column| column.origin.0));
+            if self.mode == RenameMode::Aliases
+                || origins.iter().any(|origin| !self.new_column_names(*origin).is_empty())
+            {
+                let list =
+                    self.column_list(&all, first, sites.targets.iter().any(|(candidate, _)| *candidate == location));
                 return self.rename(first, "*", &list);
             }
         }
@@ -122,7 +132,7 @@ impl<'a> Rewriter<'a> {
             return self.rename(first, &relation, &quoted(&relation));
         }
         let is_renamed = source.word(last) == old.column && name != old.column;
-        let own = if is_renamed { quoted(&name) } else { source.slice(last, last).to_owned() };
+        let own_name = if is_renamed { quoted(&name) } else { source.slice(last, last).to_owned() };
         let name = if is_renamed { name } else { source.word(last).to_owned() };
         let has_aliases = self.mode == RenameMode::Aliases;
         let qualifier = match last - first {
@@ -139,7 +149,7 @@ impl<'a> Rewriter<'a> {
             _ => full_name(self.new.catalog(), self.new.catalog().relation(column.origin.0)?.namespace, &relation)
                 .or_else(|| Some(quoted(&relation))),
         };
-        let written = qualifier.map_or_else(|| own.clone(), |qualifier| format!("{qualifier}.{own}"));
+        let written = qualifier.map_or_else(|| own_name.clone(), |qualifier| format!("{qualifier}.{own_name}"));
         self.rename(first, &name, &written)
     }
 

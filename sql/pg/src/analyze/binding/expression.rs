@@ -112,7 +112,7 @@ pub fn same_expression(one: &str, other: &str) -> bool {
 /// Returns true if the expression is a string literal or NULL without a cast, whose type is `unknown`.
 pub fn is_untyped_literal(expression: &str) -> bool {
     let tree = TextKind::Expression.parse(expression).ok().and_then(|(_, mut all)| all.pop());
-    matches!(&tree, Some(Node::A_Const(own)) if own.isnull || matches!(own.val, Some(Node::String(_))))
+    matches!(&tree, Some(Node::A_Const(constant)) if constant.isnull || matches!(constant.val, Some(Node::String(_))))
 }
 
 /// Returns true if the expression contains a subquery.
@@ -209,9 +209,9 @@ impl AnalyzerCatalog {
             tree.find(0, &mut |part, _| {
                 let ExprKind::Func(Func { oid, form: FuncForm::Call, .. }) = &part.kind else { return None };
                 let (id, at) = (object_of(*oid).filter(|_| extensions::is_native(*oid))?, source.at(part.location?)?);
-                let own = self.object(id).filter(|own| session_snapshot.schemas.contains(&own.schema))?;
-                if source.name_end(at) == at && source.word(at) == own.name {
-                    source.replace(at, at, &qualified(&aliases::schema(id), &own.name));
+                let object = self.object(id).filter(|object| session_snapshot.schemas.contains(&object.schema))?;
+                if source.name_end(at) == at && source.word(at) == object.name {
+                    source.replace(at, at, &qualified(&aliases::schema(id), &object.name));
                     is_changed = true;
                 }
                 None::<()>
@@ -239,7 +239,9 @@ impl AnalyzerCatalog {
         match kind {
             TextKind::DomainCheck(base) => from = names.domain_scope(base),
             TextKind::Assignment(oid, type_mod) => {
-                expressions.iter_mut().for_each(|own| *own = assigned(own, Some(&type_name(oid, type_mod))));
+                expressions
+                    .iter_mut()
+                    .for_each(|expression| *expression = assigned(expression, Some(&type_name(oid, type_mod))));
             }
             _ => {}
         }
@@ -294,8 +296,8 @@ impl AnalyzerCatalog {
         let deparsed = || {
             let stored = node::write(rewrite.trees.first()?).ok()?;
             let names = new.with_aliases(&rewrite.text).ok()?.deparsing_aliases(None).ok()?;
-            let shown = names.shown_expression(&stored, table.map_or(0, oid_of), &[]).ok()?;
-            verified(aliases::with_markers_of(shown.plain, &rewrite.text))
+            let expression = names.shown_expression(&stored, table.map_or(0, oid_of), &[]).ok()?;
+            verified(aliases::with_markers_of(expression.plain, &rewrite.text))
         };
         verified(rewrite.text.clone()).or_else(deparsed).ok_or_else(|| {
             not_yet("this use of a name in a stored expression").with_detail(format!("The expression is {text}."))
@@ -313,10 +315,10 @@ impl AnalyzerCatalog {
         let (mut source, sites, catalog) = (Source::new(&statement)?, NameLocations::of(&expressions), self.catalog());
         let typed = Vec::from_iter(sites.casts.iter().filter_map(|(_, constant)| source.at((*constant)?)));
         for (location, type_oid) in references.literal_types {
-            let own = catalog.type_by_oid(type_oid).and_then(|row| full_name(catalog, row.namespace, &row.name));
-            let name = own.or_else(|| Some(qualified("pg_catalog", builtin::type_by_oid(type_oid)?.name)));
+            let type_name = catalog.type_by_oid(type_oid).and_then(|row| full_name(catalog, row.namespace, &row.name));
+            let name = type_name.or_else(|| Some(qualified("pg_catalog", builtin::type_by_oid(type_oid)?.name)));
             let are_strings = !matches!(kind, TextKind::Assignment(..))
-                && [type_oid, to].iter().all(|own| matches!(*own, oid::TEXT | oid::VARCHAR));
+                && [type_oid, to].iter().all(|oid| matches!(*oid, oid::TEXT | oid::VARCHAR));
             let name = name.filter(|_| type_oid != oid::UNKNOWN && !are_strings);
             let at = source.at(location).filter(|at| source.is_string(*at) && !typed.contains(at));
             if let Some((at, name)) = at.zip(name) {

@@ -37,13 +37,13 @@ impl Rewriter<'_> {
         joins.iter().for_each(|join| _ = self.join_item(join, &mut found));
     }
 
-    fn table_item(&mut self, table: &RangeVar, taken: &mut BTreeSet<String>) -> Option<()> {
+    fn table_item(&mut self, table: &RangeVar, taken_names: &mut BTreeSet<String>) -> Option<()> {
         let (old, alias) = (self.old.relation(relation_oid(self.runtime, table)?)?, table.alias.as_deref());
         let aliases = alias.map(|alias| words(&alias.colnames));
         let mut listed = aliases.clone().unwrap_or_default().into_iter();
-        let columns = (1..i16::MAX)
-            .zip(&old.columns)
-            .map(|(number, own)| Slot::Column(listed.next().unwrap_or_else(|| own.name.clone()), (old.oid, number)));
+        let columns = (1..i16::MAX).zip(&old.columns).map(|(number, column)| {
+            Slot::Column(listed.next().unwrap_or_else(|| column.name.clone()), (old.oid, number))
+        });
         let slots = Vec::from_iter(columns.chain([Slot::End(old.oid)]));
         let name = alias.and_then(|alias| alias.aliasname.as_deref()).unwrap_or(old.name.as_str()).to_owned();
         let first = self.source.at(table.location)?;
@@ -51,18 +51,23 @@ impl Rewriter<'_> {
         // The table reference ends one token later in the forms `t *` and `ONLY (t)`.
         let last = last + usize::from(self.source.is(last + 1, "*") || (!table.inh && self.source.is(first - 1, "(")));
         let needs_name = self.mode == RenameMode::Aliases && self.new.catalog().relation(old.oid)?.name != old.name;
-        self.alias(last, &RangeItem { name, aliases, slots }, needs_name, taken)
+        self.alias(last, &RangeItem { name, aliases, slots }, needs_name, taken_names)
     }
 
     /// Updates the alias of a function in FROM after a schema change. `call` holds the function's source location and
     /// oid. For ROWS FROM (…), it describes the first function in the list.
-    fn function_item(&mut self, call: (usize, u32), item: &RangeItem, taken: &mut BTreeSet<String>) -> Option<()> {
+    fn function_item(
+        &mut self,
+        call: (usize, u32),
+        item: &RangeItem,
+        taken_names: &mut BTreeSet<String>,
+    ) -> Option<()> {
         let (source, first) = (&self.source, self.source.at(call.0)?);
         let is_list = source.is(first.checked_sub(3)?, "rows") && source.is(first - 1, "(");
         let last = source.closing(if is_list { first - 1 } else { source.name_end(first) + 1 })?;
         let last = if source.is(last + 1, "with") && source.is(last + 2, "ordinality") { last + 2 } else { last };
         let needs_name = self.new.catalog().function(call.1).is_some_and(|function| function.name != item.name);
-        self.alias(last, item, needs_name, taken)
+        self.alias(last, item, needs_name, taken_names)
     }
 
     /// Updates the column alias list of a join, as in `(a JOIN b …) AS j (x, y)`, after a schema change.
@@ -83,11 +88,17 @@ impl Rewriter<'_> {
     }
 
     /// Rewrites the alias of the FROM item that ends at token `last`, if it has to change.
-    fn alias(&mut self, last: usize, item: &RangeItem, needs_name: bool, taken: &mut BTreeSet<String>) -> Option<()> {
+    fn alias(
+        &mut self,
+        last: usize,
+        item: &RangeItem,
+        needs_name: bool,
+        taken_names: &mut BTreeSet<String>,
+    ) -> Option<()> {
         if self.mode == RenameMode::Aliases {
             self.aliased_items.insert(item.name.clone());
         }
-        let names = self.column_aliases(item, taken);
+        let names = self.column_aliases(item, taken_names);
         let list = Vec::from_iter(names.iter().map(|name| quoted(name))).join(", ");
         let alias = if names.is_empty() { quoted(&item.name) } else { format!("{}({list})", quoted(&item.name)) };
         match &item.aliases {
@@ -104,7 +115,7 @@ impl Rewriter<'_> {
 
     /// Returns the shortest column alias list, such as the `(a, b)` of `t (a, b)`, that preserves a stored query's
     /// meaning after a schema change. A newly added column gets a name that is not in `taken`.
-    fn column_aliases(&self, item: &RangeItem, taken: &mut BTreeSet<String>) -> Vec<String> {
+    fn column_aliases(&self, item: &RangeItem, taken_names: &mut BTreeSet<String>) -> Vec<String> {
         let (mut names, mut needed) = (Vec::new(), 0);
         let (mut listed, keeps_names) = (item.aliases.iter().flatten(), self.mode == RenameMode::Aliases);
         for slot in &item.slots {
@@ -120,8 +131,9 @@ impl Rewriter<'_> {
                     for name in self.added_columns(*relation) {
                         let stem = &name[..name.floor_char_boundary(MAX_STEM_BYTES)];
                         let numbered = (1..usize::MAX).map(|number| format!("{stem}_{number}"));
-                        let free =
-                            std::iter::once(name.to_owned()).chain(numbered).find(|own| taken.insert(own.clone()));
+                        let free = std::iter::once(name.to_owned())
+                            .chain(numbered)
+                            .find(|candidate| taken_names.insert(candidate.clone()));
                         if keeps_names && free.as_deref() != Some(name) {
                             needed = names.len() + 1;
                         }

@@ -160,8 +160,8 @@ struct Binder<'a> {
 impl Binder<'_> {
     /// If the object is a range type, returns the oid of its multirange type.
     fn multirange(&self) -> Option<u32> {
-        let own = self.new.catalog().types().filter(|row| object_of(row.oid) == Some(self.id));
-        own.filter(|row| matches!(row.range, Some(RangePart::Multirange(_)))).map(|row| row.oid).next()
+        let own_types = self.new.catalog().types().filter(|row| object_of(row.oid) == Some(self.id));
+        own_types.filter(|row| matches!(row.range, Some(RangePart::Multirange(_)))).map(|row| row.oid).next()
     }
 
     fn belongs_to_table(&self) -> bool {
@@ -276,8 +276,8 @@ impl Binder<'_> {
         let by_name = |source: &Source<'_>| {
             let used = self.new.dependencies(self.id).into_iter().map(|row| row.referenced.oid);
             used.filter_map(|oid| self.old.catalog().function(oid))
-                .find(|own| own.name == source.word(last))
-                .map(|own| own.oid)
+                .find(|function| function.name == source.word(last))
+                .map(|function| function.oid)
         };
         match (option.defname.as_deref()?, option.arg.as_ref()?) {
             ("stype" | "stype1" | "mstype" | "basetype" | "subtype", Node::TypeName(name)) => rewriter.type_name(name),
@@ -311,21 +311,22 @@ impl Binder<'_> {
         let (first, gone) = (oids::of_object(INLINE_CODE).start + 1, || Error::internal("a bound object has gone"));
         let oid = match &self.tree {
             Node::RuleStmt(_) => {
-                let own =
+                let new_rule =
                     self.new.catalog().rules().find(|rule| object_of(rule.oid) == Some(self.id)).ok_or_else(gone)?;
-                let (relation, event, instead, qualified) = (own.relation, own.event, own.instead, own.qualified);
-                let copy = NewRule { name: own.name.clone(), relation, event, instead, qualified, text, path };
+                let (relation, event, instead, qualified) =
+                    (new_rule.relation, new_rule.event, new_rule.instead, new_rule.qualified);
+                let copy = NewRule { name: new_rule.name.clone(), relation, event, instead, qualified, text, path };
                 catalog.to_mut().set_next_oid(first);
                 catalog.to_mut().create_rule(copy, true, &[], &[])?
             }
             Node::CreateFunctionStmt(create) if create.sql_body.is_some() => {
-                let own = self.new.oid_of_object(self.id).and_then(|oid| self.new.catalog().function(oid));
+                let function = self.new.oid_of_object(self.id).and_then(|oid| self.new.catalog().function(oid));
                 let (name, body) =
                     (crate::parse::parsed::name_of(&create.funcname).1, Some(FunctionBody { text, path }));
                 catalog.to_mut().set_next_oid(first);
                 catalog
                     .to_mut()
-                    .create_function(Function { name, namespace: 0, body, ..own.ok_or_else(gone)?.clone() }, &[])?
+                    .create_function(Function { name, namespace: 0, body, ..function.ok_or_else(gone)?.clone() }, &[])?
             }
             _ => 0,
         };
@@ -383,7 +384,9 @@ impl Binder<'_> {
             }
             Node::CreateFunctionStmt(function) => {
                 let defaults = function.parameters.iter().flatten().filter_map(|parameter| match parameter {
-                    Node::FunctionParameter(own) => Some(assigned(own.defexpr.as_ref()?, own.argType.as_deref())),
+                    Node::FunctionParameter(parameter) => {
+                        Some(assigned(parameter.defexpr.as_ref()?, parameter.argType.as_deref()))
+                    }
                     _ => None,
                 });
                 (defaults.collect(), String::new())
@@ -391,9 +394,9 @@ impl Binder<'_> {
             Node::CreateDomainStmt(domain) => {
                 let base = domain.typeName.as_deref()?;
                 let clauses = domain.constraints.iter().flatten().filter_map(|clause| match clause {
-                    Node::Constraint(own) => Some(assigned(
-                        own.raw_expr.as_ref()?,
-                        (own.contype == ConstrType::CONSTR_DEFAULT).then_some(base),
+                    Node::Constraint(constraint) => Some(assigned(
+                        constraint.raw_expr.as_ref()?,
+                        (constraint.contype == ConstrType::CONSTR_DEFAULT).then_some(base),
                     )),
                     _ => None,
                 });
@@ -402,11 +405,11 @@ impl Binder<'_> {
             Node::AlterTableStmt(alter) => {
                 let view = catalog.relation(self.old.oid_of_object(self.id)?)?;
                 let defaults = alter.cmds.iter().flatten().filter_map(|command| match command {
-                    Node::AlterTableCmd(own) if own.subtype == AlterTableType::AT_ColumnDefault => {
+                    Node::AlterTableCmd(command) if command.subtype == AlterTableType::AT_ColumnDefault => {
                         let column =
-                            view.columns.iter().find(|column| Some(column.name.as_str()) == own.name.as_deref());
+                            view.columns.iter().find(|column| Some(column.name.as_str()) == command.name.as_deref());
                         Some(assigned(
-                            own.def.as_ref()?,
+                            command.def.as_ref()?,
                             column.map(|column| type_name(column.ty, column.typmod)).as_ref(),
                         ))
                     }

@@ -99,10 +99,10 @@ pub(super) fn add_join_names(query: &Query, expr: &Expr, names: &mut Vec<ColumnN
 pub(super) fn relation_slots(catalog: &Catalog, relation: &Relation) -> Vec<Slot> {
     let mut slots = Vec::new();
     for number in (1..i16::MAX).take(relation.columns.len()) {
-        let [own, next] = [number, number + 1].map(|number| origin(catalog, relation, number));
-        slots.push(Slot::Column(own_name(relation, number).column, own));
-        if usize::try_from(number) == Ok(relation.columns.len()) || next.0 != own.0 || next.1 <= own.1 {
-            slots.push(Slot::End(own.0));
+        let [column, next] = [number, number + 1].map(|number| origin(catalog, relation, number));
+        slots.push(Slot::Column(own_name(relation, number).column, column));
+        if usize::try_from(number) == Ok(relation.columns.len()) || next.0 != column.0 || next.1 <= column.1 {
+            slots.push(Slot::End(column.0));
         }
     }
     slots

@@ -258,9 +258,9 @@ impl<'a> Collector<'a> {
     }
 
     fn assignments(&mut self, query: &Query, write: &Write) {
-        let given = (1..).zip(query.targets.iter().take(write.width)).filter(|(_, target)| is_written(&target.expr));
-        let given = given.map(|(number, _)| number).filter(|_| write.kind == WriteKind::Insert);
-        for column in given.chain(write.updated.iter().filter_map(|number| u32::try_from(*number).ok())) {
+        let assigned = (1..).zip(query.targets.iter().take(write.width)).filter(|(_, target)| is_written(&target.expr));
+        let assigned = assigned.map(|(number, _)| number).filter(|_| write.kind == WriteKind::Insert);
+        for column in assigned.chain(write.updated.iter().filter_map(|number| u32::try_from(*number).ok())) {
             self.found.addresses.insert(Address { column, ..Address::relation(write.table) });
         }
         self.feature(Feature::Relation { oid: write.table, only: false });

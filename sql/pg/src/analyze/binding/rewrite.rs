@@ -51,8 +51,8 @@ pub enum RenameMode {
 
 /// Adapts the composite values inside `value` to an ALTER TYPE: removes dropped attributes, and adds new ones as NULL.
 /// `old` and `new` are the catalogs before and after the change.
-fn follow_attributes(of: u32, value: &mut Value, old: &Catalog, new: &Catalog) {
-    let Some(row) = old.type_by_oid(of) else { return };
+fn follow_attributes(type_oid: u32, value: &mut Value, old: &Catalog, new: &Catalog) {
+    let Some(row) = old.type_by_oid(type_oid) else { return };
     match (&row.domain, value) {
         (Some(domain), value) => follow_attributes(domain.base, value, old, new),
         (_, Value::Array(array)) => {
@@ -62,8 +62,8 @@ fn follow_attributes(of: u32, value: &mut Value, old: &Catalog, new: &Catalog) {
             let Some((before, after)) = old.relation(row.relation).zip(new.relation(row.relation)) else { return };
             let mut fields = std::mem::take(&mut record.types).into_iter().zip(std::mem::take(&mut record.values));
             for (at, column) in after.columns.iter().enumerate() {
-                let kept = before.columns.get(at).filter(|column| !column.dropped).and_then(|_| fields.next());
-                let (of, mut field) = kept.unwrap_or((column.ty, Value::Null));
+                let field = before.columns.get(at).filter(|column| !column.dropped).and_then(|_| fields.next());
+                let (of, mut field) = field.unwrap_or((column.ty, Value::Null));
                 if !column.dropped {
                     follow_attributes(of, &mut field, old, new);
                     record.types.push(of);
@@ -203,9 +203,9 @@ impl<'a> Rewriter<'a> {
         let is_named = |function: u32| builtin::proc_by_oid(function).is_some_and(|row| row.name == source.word(last));
         let calls = self.references.functions.iter().filter(|(_, function)| is_named(*function));
         let calls = Vec::from_iter(calls.filter_map(|(location, function)| Some((source.at(*location)?, *function))));
-        let own = calls.iter().find(|(at, _)| *at == first);
+        let call = calls.iter().find(|(at, _)| *at == first);
         let equal = || calls.iter().find(|(at, _)| whole(*at) == whole(first));
-        if let Some((_, function)) = own.or_else(equal).or(calls.first()) {
+        if let Some((_, function)) = call.or_else(equal).or(calls.first()) {
             return self.function(first, *function);
         }
         // The analysed tree has no call of a function with this name. So the text is either a cast written like a call,
@@ -225,7 +225,7 @@ impl<'a> Rewriter<'a> {
     fn operators(&mut self, sites: &NameLocations) {
         let source = &mut self.source;
         let uses =
-            self.references.operators.iter().map(|(location, id)| (location.and_then(|own| source.at(own)), *id));
+            self.references.operators.iter().map(|(location, id)| (location.and_then(|offset| source.at(offset)), *id));
         let uses = Vec::from_iter(uses);
         let explicit = Vec::from_iter(sites.operators.iter().filter_map(|location| source.at(*location)));
         for first in explicit.iter().copied() {
@@ -245,7 +245,7 @@ impl<'a> Rewriter<'a> {
     /// Rewrites the name in the `ON CONSTRAINT name` at a location.
     fn arbiter(&mut self, table: &RangeVar, location: i32) -> Option<()> {
         let (table, at) = (relation_oid(self.runtime, table)?, self.source.at(location)? + 2);
-        let oid = self.old.constraints_of(table).find(|own| own.name == self.source.word(at))?.oid;
+        let oid = self.old.constraints_of(table).find(|constraint| constraint.name == self.source.word(at))?.oid;
         self.references.addresses.insert(Address::new(PG_CONSTRAINT, oid));
         self.source.replace(at, at, &quoted(&self.new.catalog().constraint(oid)?.name));
         Some(())
@@ -258,7 +258,7 @@ impl<'a> Rewriter<'a> {
         let source = &mut self.source;
         let name = source.at(to.location).filter(|at| source.is(*at, "text") && to.arrayBounds.is_empty())?;
         let operand_end = name.checked_sub(2)?;
-        let is_simple = source.is(name - 1, "::") || constant.and_then(|own| source.at(own)) == Some(operand_end);
+        let is_simple = source.is(name - 1, "::") || constant.and_then(|offset| source.at(offset)) == Some(operand_end);
         (is_simple && !source.is(name + 1, "::")).then(|| source.append(operand_end, "::text::varchar"))
     }
 

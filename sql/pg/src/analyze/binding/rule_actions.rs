@@ -159,19 +159,21 @@ impl BoundRules<'_> {
             return Ok(None);
         }
         let with = match statement {
-            Node::InsertStmt(it) => it.withClause.as_ref(),
-            Node::UpdateStmt(it) => it.withClause.as_ref(),
-            Node::DeleteStmt(it) => it.withClause.as_ref(),
+            Node::InsertStmt(insert) => insert.withClause.as_ref(),
+            Node::UpdateStmt(update) => update.withClause.as_ref(),
+            Node::DeleteStmt(delete) => delete.withClause.as_ref(),
             _ => None,
         };
-        if with.is_some() && products.iter().filter(|own| !rule_notify::is_marked(&own.stmt)).count() > 1 {
+        if with.is_some() && products.iter().filter(|product| !rule_notify::is_marked(&product.stmt)).count() > 1 {
             let message = "WITH cannot be used in a query that is rewritten by rules into multiple queries";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
         let kind = std::mem::discriminant(statement);
-        let replaces = |own: &ProductQuery| own.origin != Origin::AlsoRule && std::mem::discriminant(&own.stmt) == kind;
-        let own = products.iter().position(|own| own.origin == Origin::Client);
-        if let Some(main) = own.or_else(|| products.iter().rposition(replaces)) {
+        let replaces = |product: &ProductQuery| {
+            product.origin != Origin::AlsoRule && std::mem::discriminant(&product.stmt) == kind
+        };
+        let client_position = products.iter().position(|product| product.origin == Origin::Client);
+        if let Some(main) = client_position.or_else(|| products.iter().rposition(replaces)) {
             products[main].sets_tag = true;
         }
         Ok(Some(products))
@@ -205,7 +207,8 @@ impl BoundRules<'_> {
             };
             for action in definition.actions.iter().flatten() {
                 if active.contains(&(rule.relation, rule.event)) {
-                    let name = self.names.catalog().relation(rule.relation).map_or("", |own| own.name.as_str());
+                    let name =
+                        self.names.catalog().relation(rule.relation).map_or("", |relation| relation.name.as_str());
                     let message = format!("infinite recursion detected in rules for relation \"{name}\"");
                     return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
                 }
@@ -226,14 +229,20 @@ impl BoundRules<'_> {
     /// Fails with 55000 for a conditional INSTEAD rule of a view that no trigger writes the other rows for.
     fn check_conditional_rule(&self, rule: &Rule) -> Result<()> {
         let catalog = self.names.catalog();
-        let Some(view) = catalog.relation(rule.relation).filter(|own| own.view.is_some()) else { return Ok(()) };
+        let Some(view) = catalog.relation(rule.relation).filter(|relation| relation.view.is_some()) else {
+            return Ok(());
+        };
         let (bit, event, verb, gerund) = match rule.event {
             b'2' => (TRIGGER_UPDATE, "UPDATE", "update", "updating"),
             b'3' => (TRIGGER_INSERT, "INSERT", "insert into", "inserting into"),
             _ => (TRIGGER_DELETE, "DELETE", "delete from", "deleting from"),
         };
-        let wanted = TRIGGER_INSTEAD | bit;
-        if !rule.instead || catalog.triggers().any(|own| own.relation == view.oid && own.kind & wanted == wanted) {
+        let trigger_bits = TRIGGER_INSTEAD | bit;
+        if !rule.instead
+            || catalog
+                .triggers()
+                .any(|trigger| trigger.relation == view.oid && trigger.kind & trigger_bits == trigger_bits)
+        {
             return Ok(());
         }
         Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("cannot {verb} view \"{}\"", view.name))
@@ -247,8 +256,8 @@ impl BoundRules<'_> {
     /// Returns an action as it runs for the `firing` statement, under its rule's `condition`.
     fn joined(&self, firing: &Node, mut action: Node, condition: Option<&Node>) -> Result<Node> {
         let (has_condition, has_from) = match firing {
-            Node::UpdateStmt(it) => (it.whereClause.is_some(), !it.fromClause.is_empty()),
-            Node::DeleteStmt(it) => (it.whereClause.is_some(), !it.usingClause.is_empty()),
+            Node::UpdateStmt(update) => (update.whereClause.is_some(), !update.fromClause.is_empty()),
+            Node::DeleteStmt(delete) => (delete.whereClause.is_some(), !delete.usingClause.is_empty()),
             _ => (true, false),
         };
         let needs_rows = has_condition || reads_row(&action) || condition.is_some_and(reads_row);
@@ -271,11 +280,11 @@ impl BoundRules<'_> {
             from.insert(0, subquery(rows, rule_rows::NAME, false));
         }
         *filter = match (filter.take(), condition.cloned()) {
-            (own @ Some(_), more @ Some(_)) => {
-                let both = BoolExpr { boolop: BoolExprType::AND_EXPR, args: vec![own, more], location: -1 };
+            (existing @ Some(_), more @ Some(_)) => {
+                let both = BoolExpr { boolop: BoolExprType::AND_EXPR, args: vec![existing, more], location: -1 };
                 Some(Node::BoolExpr(Box::new(both)))
             }
-            (own, more) => own.or(more),
+            (existing, more) => existing.or(more),
         };
         Ok(action)
     }
@@ -299,8 +308,10 @@ impl BoundRules<'_> {
             if insert.cols.is_empty() {
                 let runtime = Runtime::naming(&self.session_snapshot, &self.names);
                 let table = insert.relation.as_deref().and_then(|name| relation_oid(&runtime, name));
-                let columns =
-                    table.and_then(|oid| self.names.catalog().relation(oid)).into_iter().flat_map(|own| &own.columns);
+                let columns = table
+                    .and_then(|oid| self.names.catalog().relation(oid))
+                    .into_iter()
+                    .flat_map(|relation| &relation.columns);
                 for column in columns.filter(|column| !column.dropped).take(width) {
                     let name = Some(column.name.as_str().into());
                     insert.cols.push(Some(Node::ResTarget(Box::new(ResTarget {

@@ -33,11 +33,15 @@ struct WriteParts<'a> {
 impl<'a> WriteParts<'a> {
     fn of(statement: &'a Node) -> Option<Self> {
         let (table, event, privilege, from, is_unconditional) = match statement {
-            Node::UpdateStmt(it) => (&it.relation, b'2', 4, &it.fromClause[..], it.whereClause.is_none()),
-            Node::DeleteStmt(it) => (&it.relation, b'4', 8, &it.usingClause[..], it.whereClause.is_none()),
-            Node::InsertStmt(it) => match &it.selectStmt {
-                Some(Node::SelectStmt(select)) => (&it.relation, b'3', 1, &select.fromClause[..], false),
-                _ => (&it.relation, b'3', 1, &[][..], false),
+            Node::UpdateStmt(update) => {
+                (&update.relation, b'2', 4, &update.fromClause[..], update.whereClause.is_none())
+            }
+            Node::DeleteStmt(delete) => {
+                (&delete.relation, b'4', 8, &delete.usingClause[..], delete.whereClause.is_none())
+            }
+            Node::InsertStmt(insert) => match &insert.selectStmt {
+                Some(Node::SelectStmt(select)) => (&insert.relation, b'3', 1, &select.fromClause[..], false),
+                _ => (&insert.relation, b'3', 1, &[][..], false),
             },
             _ => return None,
         };
@@ -60,7 +64,7 @@ fn firing_statement(action: &Node) -> Option<&Node> {
 /// whose oid is `owner`. If `owner` is 0, they stay with the current user.
 pub(super) fn difference(mut all: Vec<PermInfo>, inner: &[PermInfo], owner: u32) -> Vec<PermInfo> {
     for perm in inner {
-        if let Some(at) = all.iter().position(|own| own == perm) {
+        if let Some(at) = all.iter().position(|candidate| candidate == perm) {
             all.remove(at);
         }
     }
@@ -98,11 +102,11 @@ impl BoundRules<'_> {
         for (at, owner) in rule_relations.iter().enumerate() {
             let inner =
                 chain.get(at + 1).map(|inner| self.privileges_of(inner, &parameters)).transpose()?.unwrap_or_default();
-            let (count, own) = (outer.len(), difference(outer, &inner, *owner));
-            if own.len() + inner.len() != count {
+            let (count, own_perms) = (outer.len(), difference(outer, &inner, *owner));
+            if own_perms.len() + inner.len() != count {
                 return Err(not_yet("a statement that reads a table with the name of a WITH query of its rule"));
             }
-            perms = [own, perms].concat();
+            perms = [own_perms, perms].concat();
             outer = inner;
         }
         if rule_relations.last() != Some(&0) {

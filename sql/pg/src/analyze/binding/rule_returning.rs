@@ -51,7 +51,8 @@ impl BoundRules<'_> {
             .find_map(|rule| Some((self.names.catalog().relation(rule.relation)?, self.returning.get(&rule.oid)?)));
         let (Some((relation, list)), Some(write)) = (found, Write::of(statement)) else { return Ok(None) };
         let Some(clause) = write.returning.take() else { return Ok(None) };
-        let columns = Vec::from_iter(relation.columns.iter().filter(|own| !own.dropped).map(|own| own.name.as_str()));
+        let columns =
+            Vec::from_iter(relation.columns.iter().filter(|column| !column.dropped).map(|column| column.name.as_str()));
         let has_star = |item: &Node| matches!(item, Node::ResTarget(item) if item.val.as_ref().is_some_and(is_star));
         if columns.len() != list.items.len() && !list.items.iter().flatten().any(has_star) {
             let amount = if list.items.len() < columns.len() { "few" } else { "many" };

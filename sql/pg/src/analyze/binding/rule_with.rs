@@ -40,11 +40,11 @@ pub(crate) struct RewrittenWith {
 
 fn with_clause(statement: &mut Node) -> Option<&mut Option<Box<WithClause>>> {
     match statement {
-        Node::SelectStmt(it) => Some(&mut it.withClause),
-        Node::InsertStmt(it) => Some(&mut it.withClause),
-        Node::UpdateStmt(it) => Some(&mut it.withClause),
-        Node::DeleteStmt(it) => Some(&mut it.withClause),
-        Node::MergeStmt(it) => Some(&mut it.withClause),
+        Node::SelectStmt(select) => Some(&mut select.withClause),
+        Node::InsertStmt(insert) => Some(&mut insert.withClause),
+        Node::UpdateStmt(update) => Some(&mut update.withClause),
+        Node::DeleteStmt(delete) => Some(&mut delete.withClause),
+        Node::MergeStmt(merge) => Some(&mut merge.withClause),
         _ => None,
     }
 }
@@ -88,7 +88,7 @@ impl BoundRules<'_> {
         let mut product = self.around_with(main, parameters)?;
         match with_clause(&mut product.stmt) {
             _ if !relations.is_empty() => return Err(not_yet("writes in WITH with the rules of several relations")),
-            Some(own @ None) => *own = Some(with),
+            Some(slot @ None) => *slot = Some(with),
             _ => return Err(not_yet("writes in WITH for a rule's action that has WITH too")),
         }
         let mut query = self.analyse(|runtime| product.analyse(runtime, parameters))?;
@@ -138,7 +138,8 @@ impl BoundRules<'_> {
     /// Returns what replaces the `main` statement, which is given without its WITH clause.
     fn around_with(&self, mut main: Node, parameters: &Params) -> Result<ProductQuery> {
         let rules = self.rules_of(&main);
-        let mut actions = rules.iter().filter_map(|rule| self.definitions.get(&rule.oid)).flat_map(|own| &own.actions);
+        let mut actions =
+            rules.iter().filter_map(|rule| self.definitions.get(&rule.oid)).flat_map(|definition| &definition.actions);
         if actions.any(|action| action.as_ref().is_some_and(is_insert_select)) {
             return Err(refusal(
                 "INSERT...SELECT rule actions are not supported for queries having data-modifying statements in WITH",
@@ -159,8 +160,9 @@ impl BoundRules<'_> {
             return Err(refusal("WITH cannot be used in a query that is rewritten by rules into multiple queries"));
         }
         returning.iter().try_for_each(|clause| clause.attach(&mut products))?;
-        let is_direct = |own: &ProductQuery| own.remainder.is_none() && Some(own.rule_relation) == relation;
-        let only = products.pop().filter(|own| own.origin == Origin::Client || is_direct(own));
-        only.filter(|own| !rule_notify::is_marked(&own.stmt)).ok_or_else(|| not_yet("writes in WITH beside this rule"))
+        let is_direct = |product: &ProductQuery| product.remainder.is_none() && Some(product.rule_relation) == relation;
+        let only = products.pop().filter(|product| product.origin == Origin::Client || is_direct(product));
+        only.filter(|product| !rule_notify::is_marked(&product.stmt))
+            .ok_or_else(|| not_yet("writes in WITH beside this rule"))
     }
 }

@@ -90,7 +90,7 @@ impl<'a> BoundRules<'a> {
             }
             hidden.extend(strangers);
             let is_hidden = |oid: u32| object_of(oid).is_some_and(|id| hidden.contains(&id));
-            names.hide_until_changed(|known| match known {
+            names.hide_until_changed(|name| match name {
                 SessionType::Function(row) => is_hidden(row.oid) && aliases::object_of(row.namespace).is_none(),
                 SessionType::Operator(row) => is_hidden(row.oid) && aliases::object_of(row.namespace).is_none(),
                 _ => false,

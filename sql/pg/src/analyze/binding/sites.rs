@@ -213,7 +213,8 @@ impl NameLocations {
                 self.nodes(rule.actions.iter_mut().chain([&mut rule.whereClause]));
             }
             Node::CreateTrigStmt(trigger) => {
-                self.relations.extend(trigger.relation.iter().chain(&trigger.constrrel).map(|own| (**own).clone()));
+                self.relations
+                    .extend(trigger.relation.iter().chain(&trigger.constrrel).map(|relation| (**relation).clone()));
                 self.nodes([&mut trigger.whenClause]);
             }
             Node::CreateFunctionStmt(function) => {

@@ -57,25 +57,26 @@ fn parameters(function: &ProcRow, count: usize, names: &[String], is_variadic: b
 
 /// Keeps the overloads with the most arguments for which `is_good(argument, parameter)` holds.
 fn keep_best(overloads: &mut Vec<&[u32]>, arguments: &[u32], is_good: impl Fn(u32, u32) -> bool) {
-    let score =
-        |own: &[u32]| arguments.iter().zip(own).filter(|(of, to)| **of != UNKNOWN && is_good(**of, **to)).count();
-    let best = overloads.iter().map(|own| score(own)).max();
-    overloads.retain(|own| Some(score(own)) == best);
+    let score = |overload: &[u32]| {
+        arguments.iter().zip(overload).filter(|(of, to)| **of != UNKNOWN && is_good(**of, **to)).count()
+    };
+    let best = overloads.iter().map(|overload| score(overload)).max();
+    overloads.retain(|overload| Some(score(overload)) == best);
 }
 
 /// Keeps the overloads that suit the untyped arguments: they take a string there if any overload does, and a preferred
 /// type if any of that category does. Keeps all if the categories conflict, or if none would remain.
 fn keep_fitting_literals(overloads: &mut Vec<&[u32]>, arguments: &[u32]) {
-    let mut kept = overloads.clone();
+    let mut kept_overloads = overloads.clone();
     for at in (0..arguments.len()).filter(|at| arguments[*at] == UNKNOWN) {
-        let kinds = BTreeSet::from_iter(overloads.iter().map(|own| types::category_preferred(own[at])));
+        let kinds = BTreeSet::from_iter(overloads.iter().map(|overload| types::category_preferred(overload[at])));
         let strings = kinds.iter().rfind(|(category, _)| *category == types::STRING);
         let only = kinds.last().filter(|(last, _)| kinds.iter().all(|(category, _)| category == last));
-        let Some(wanted) = strings.or(only) else { return };
-        kept.retain(|own| types::category_preferred(own[at]) == *wanted);
+        let Some(category) = strings.or(only) else { return };
+        kept_overloads.retain(|overload| types::category_preferred(overload[at]) == *category);
     }
-    if !kept.is_empty() {
-        *overloads = kept;
+    if !kept_overloads.is_empty() {
+        *overloads = kept_overloads;
     }
 }
 
@@ -106,8 +107,8 @@ impl<'a> CastResolver<'a> {
         between(from, to, false).or_else(|| between(element(from), element(to), true))
     }
 
-    fn is_target(&self, of: u32, context: Context) -> bool {
-        let base = types::base(of);
+    fn is_target(&self, type_oid: u32, context: Context) -> bool {
+        let base = types::base(type_oid);
         self.allowed(context).any(|cast| [base, types::base(types::element(base))].contains(&cast.target))
     }
 
@@ -117,7 +118,7 @@ impl<'a> CastResolver<'a> {
         match rule {
             Rule::Target(to, context) => self.is_target(*to, *context),
             Rule::CommonType => {
-                count > 1 && implicit.any(|it| types::category(it.source) == types::category(it.target))
+                count > 1 && implicit.any(|cast| types::category(cast.source) == types::category(cast.target))
             }
             _ => {
                 implicit.peek().is_some()
@@ -136,7 +137,7 @@ impl<'a> CastResolver<'a> {
             (Rule::ArrayOperator(call), [left, array]) => {
                 let element = if *array == UNKNOWN { UNKNOWN } else { types::element(types::base(*array)) };
                 let mut found = self.resolve(call, &[*left, element], &overloads, true)?;
-                found.iter_mut().skip(1).flatten().for_each(|own| own.is_array = true);
+                found.iter_mut().skip(1).flatten().for_each(|conversion| conversion.is_array = true);
                 Ok(found)
             }
             (Rule::Operator(call), [left, others @ ..]) if others.len() > 1 => {
@@ -160,13 +161,13 @@ impl<'a> CastResolver<'a> {
 
     /// Returns the type that CASE or UNION gives to values of these types; 0 if they are of different categories.
     fn common_type(&self, all: &[u32]) -> u32 {
-        let known = Vec::from_iter(all.iter().filter(|of| **of != UNKNOWN).map(|of| types::base(*of)));
+        let known_types = Vec::from_iter(all.iter().filter(|of| **of != UNKNOWN).map(|of| types::base(*of)));
         let wider = |best: u32, next: u32| {
             let is_wider = self.fit(&[best], &[next]) && !self.fit(&[next], &[best]);
             if is_wider && !types::category_preferred(best).1 { next } else { best }
         };
-        let is_one_category = known.windows(2).all(|pair| types::category(pair[0]) == types::category(pair[1]));
-        known.into_iter().reduce(wider).filter(|_| is_one_category).unwrap_or(0)
+        let is_one_category = known_types.windows(2).all(|pair| types::category(pair[0]) == types::category(pair[1]));
+        known_types.into_iter().reduce(wider).filter(|_| is_one_category).unwrap_or(0)
     }
 
     /// Returns the parameter types of the visible functions or operators that a site may call.
@@ -186,7 +187,7 @@ impl<'a> CastResolver<'a> {
         }
         let visible = builtin::operators_named(name).filter(|row| schemas.contains(&row.namespace));
         let operands = visible.map(|row| Vec::from_iter([row.left, row.right].into_iter().filter(|of| *of != 0)));
-        operands.filter(|own| own.len() == count.min(2)).collect()
+        operands.filter(|operand| operand.len() == count.min(2)).collect()
     }
 
     /// Chooses among the overloads of a function or an operator, and returns the conversions that the chosen one needs.
@@ -197,24 +198,26 @@ impl<'a> CastResolver<'a> {
         overloads: &BTreeSet<Vec<u32>>,
         is_operator: bool,
     ) -> Result<Conversions<'a>> {
-        let needed = |own: &[u32]| -> Conversions<'a> {
-            arguments.iter().zip(own).map(|(of, to)| self.conversion(*of, *to, Context::Implicit)).collect()
+        let needed = |overload: &[u32]| -> Conversions<'a> {
+            arguments.iter().zip(overload).map(|(of, to)| self.conversion(*of, *to, Context::Implicit)).collect()
         };
         let bases = Vec::from_iter(arguments.iter().map(|of| types::base(*of)));
         // If all typed arguments have one type, the untyped ones are tried as that type.
         let typed = BTreeSet::from_iter(bases.iter().copied().filter(|of| *of != UNKNOWN));
         let alike =
             typed.first().filter(|_| typed.len() == 1 && bases.contains(&UNKNOWN)).map(|of| vec![*of; bases.len()]);
-        let is_exact = overloads.contains(arguments) || alike.iter().any(|own| is_operator && overloads.contains(own));
-        let mut best = Vec::from_iter(overloads.iter().map(Vec::as_slice).filter(|own| self.fit(arguments, own)));
-        if is_exact || best.iter().all(|own| needed(own).iter().all(Option::is_none)) {
+        let is_exact =
+            overloads.contains(arguments) || alike.iter().any(|overload| is_operator && overloads.contains(overload));
+        let mut best =
+            Vec::from_iter(overloads.iter().map(Vec::as_slice).filter(|overload| self.fit(arguments, overload)));
+        if is_exact || best.iter().all(|overload| needed(overload).iter().all(Option::is_none)) {
             return Ok(vec![None; arguments.len()]);
         }
         keep_best(&mut best, &bases, |of, to| of == to);
         keep_best(&mut best, &bases, |of, to| of == to || types::is_preferred(types::category(of), to));
         keep_fitting_literals(&mut best, &bases);
         if let Some(alike) = alike.filter(|_| best.len() > 1) {
-            best.retain(|own| self.fit(&alike, own));
+            best.retain(|overload| self.fit(&alike, overload));
         }
         match best[..] {
             [only] => Ok(needed(only)),

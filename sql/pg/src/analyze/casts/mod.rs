@@ -59,9 +59,9 @@ fn invalid(message: &str) -> Error {
     Error::new(SqlState::INVALID_OBJECT_DEFINITION, message)
 }
 
-fn is_string(of: u32) -> bool {
+fn is_string(type_oid: u32) -> bool {
     // The analyser takes the types of extensions for strings.
-    types::category(of) == types::STRING && base_type::exactly(of).is_none()
+    types::category(type_oid) == types::STRING && base_type::exactly(type_oid).is_none()
 }
 
 fn context_of(cast: &Cast) -> Context {
@@ -117,7 +117,7 @@ fn check_binary(cast: &Cast) -> Result<()> {
 
 /// Fails with 0A000 for a cast that some statements would silently ignore. `others` are the existing casts.
 fn check_supported(cast: &Cast, others: &[Cast]) -> Result<()> {
-    let is_caseless = |of: u32| base_type::exactly(of).is_some_and(|base| base.is_text);
+    let is_caseless = |type_oid: u32| base_type::exactly(type_oid).is_some_and(|base| base.is_text);
     if is_caseless(cast.source) || is_caseless(cast.target) {
         return Err(not_yet("a cast from or to citext"));
     }
@@ -331,8 +331,8 @@ impl AnalyzerCatalog {
         };
         // PostgreSQL's notice spells the types as the statement does.
         let written = |name: &TypeName| match name_of(&name.names) {
-            (Some(schema), own) => qualified(&schema, &own),
-            (None, own) => own,
+            (Some(schema), type_name) => qualified(&schema, &type_name),
+            (None, type_name) => type_name,
         };
         let message = match (names, self.type_pair(names, session_snapshot)) {
             (Some(Node::List(names)), Ok(_))
@@ -355,7 +355,7 @@ impl AnalyzerCatalog {
     /// Fails with 0A000 if a new definition still has a conversion through text that a cast's function must replace.
     pub(crate) fn check_without_casts(&self, conversions: &[Expr], session_snapshot: &SessionSnapshot) -> Result<()> {
         match session_snapshot.user.authority.is_some()
-            && conversions.iter().any(|own| self.cast_in_place_of(own).is_some())
+            && conversions.iter().any(|conversion| self.cast_in_place_of(conversion).is_some())
         {
             true => Err(not_yet("a user-defined cast in this part of a definition").with_hint("Call its function.")),
             false => Ok(()),

@@ -68,11 +68,11 @@ impl Env for ProbeEnvironment<'_> {
     fn transition_table(&self, name: &str) -> Option<u32> {
         self.env.transition_table(name)
     }
-    fn input(&self, of: u32, text: &str, type_mod: i32) -> Result<Value> {
+    fn input(&self, type_oid: u32, text: &str, type_mod: i32) -> Result<Value> {
         let Some(number) = text.strip_prefix(PROBE).and_then(|number| number.parse().ok()) else {
-            return self.env.input(of, text, type_mod);
+            return self.env.input(type_oid, text, type_mod);
         };
-        self.types.borrow_mut().insert(number, of);
+        self.types.borrow_mut().insert(number, type_oid);
         Ok(Value::Null)
     }
 }
@@ -108,12 +108,12 @@ fn retyped(operand: Node, to: u32) -> Node {
 
 /// Guesses the types of the operands that the analyser has not reached. It compares the items of a list one by one, and
 /// unites the branches of a query two by two, so it reaches the later ones only when the earlier ones have their casts.
-fn completed(rule: &Rule, known: &[Option<u32>]) -> Vec<u32> {
-    let guess = match (rule, known) {
+fn completed(rule: &Rule, known_types: &[Option<u32>]) -> Vec<u32> {
+    let guess = match (rule, known_types) {
         (Rule::Operator(_), [_, Some(second), ..]) => *second,
         _ => oid::UNKNOWN,
     };
-    known.iter().map(|of| of.unwrap_or(guess)).collect()
+    known_types.iter().map(|of| of.unwrap_or(guess)).collect()
 }
 
 /// Gives each output column its name as an alias, which a probe around its expression would hide.
@@ -133,7 +133,9 @@ impl Subject<'_> {
     /// Returns the type of an operand that cannot be probed, because its context decides what it means.
     fn evident_type(&self, operand: &Node) -> Option<u32> {
         match operand {
-            Node::A_Const(it) => (it.isnull || matches!(it.val, Some(Node::String(_)))).then_some(oid::UNKNOWN),
+            Node::A_Const(constant) => {
+                (constant.isnull || matches!(constant.val, Some(Node::String(_)))).then_some(oid::UNKNOWN)
+            }
             Node::ParamRef(parameter) => {
                 let declared = self.declared?.get((parameter.number.unsigned_abs() as usize).wrapping_sub(1));
                 declared.is_none_or(|of| matches!(*of, 0 | oid::UNKNOWN)).then_some(oid::UNKNOWN)
@@ -157,10 +159,10 @@ impl Subject<'_> {
             let are_evident = site.operands.iter().all(|operand| self.evident_type(operand).is_some());
             if !are_evident && chooser.may_apply(&site.rule, site.operands.len()) {
                 let (first, numbered) = (next, site.operands.iter().zip(next..));
-                let known = numbered.map(|(operand, at)| self.evident_type(operand).or(types.get(&at).copied()));
-                let known = known.collect();
+                let known_types = numbered.map(|(operand, at)| self.evident_type(operand).or(types.get(&at).copied()));
+                let known_types = known_types.collect();
                 next += site.operands.len();
-                visit(site, first, known);
+                visit(site, first, known_types);
             }
         });
     }
@@ -175,9 +177,10 @@ impl Subject<'_> {
     ) -> (Node, Vec<(usize, Option<u32>)>) {
         let (mut tree, mut probes) = (tree.clone(), Vec::new());
         pin_names(&mut tree);
-        self.each_candidate(&mut tree, (chooser, types), &mut |site, first, known| {
-            let chosen = chooser.conversions(&site.rule, &completed(&site.rule, &known)).unwrap_or_default();
-            for (at, operand) in site.operands.into_iter().enumerate().filter(|(_, it)| self.evident_type(it).is_none())
+        self.each_candidate(&mut tree, (chooser, types), &mut |site, first, known_types| {
+            let chosen = chooser.conversions(&site.rule, &completed(&site.rule, &known_types)).unwrap_or_default();
+            for (at, operand) in
+                site.operands.into_iter().enumerate().filter(|(_, candidate)| self.evident_type(candidate).is_none())
             {
                 let to = match site.rule {
                     Rule::Target(to, _) => Some(to),

@@ -100,7 +100,7 @@ pub(super) fn outer_query(width: usize) -> (String, String) {
 }
 
 fn targets(list: &mut List) -> impl Iterator<Item = &mut ResTarget> {
-    list.iter_mut().filter_map(|item| if let Some(Node::ResTarget(it)) = item { Some(&mut **it) } else { None })
+    list.iter_mut().filter_map(|item| if let Some(Node::ResTarget(target)) = item { Some(&mut **target) } else { None })
 }
 
 fn rows(select: &mut SelectStmt) -> impl Iterator<Item = &mut List> {
@@ -144,14 +144,18 @@ fn reads_output(select: &SelectStmt, at: usize) -> bool {
             Node::SortBy(item) => item.node.as_ref().is_some_and(|key| names(key, at, name)),
             Node::GroupingSet(set) => set.content.iter().flatten().any(|key| names(key, at, name)),
             Node::RowExpr(row) => row.args.iter().flatten().any(|key| names(key, at, name)),
-            Node::ColumnRef(it) => it.fields.len() == 1 && name.is_none_or(|name| strings(&it.fields).eq([name])),
-            Node::A_Const(it) => matches!(it.val, Some(Node::Integer(number)) if usize::try_from(number) == Ok(at + 1)),
+            Node::ColumnRef(column_ref) => {
+                column_ref.fields.len() == 1 && name.is_none_or(|name| strings(&column_ref.fields).eq([name]))
+            }
+            Node::A_Const(constant) => {
+                matches!(constant.val, Some(Node::Integer(number)) if usize::try_from(number) == Ok(at + 1))
+            }
             _ => false,
         }
     }
     let name = match select.targetList.get(at) {
-        Some(Some(Node::ResTarget(it))) => {
-            Some(it.name.as_deref().map_or_else(|| figure_colname(it.val.as_ref()), str::to_owned))
+        Some(Some(Node::ResTarget(target))) => {
+            Some(target.name.as_deref().map_or_else(|| figure_colname(target.val.as_ref()), str::to_owned))
         }
         _ => None,
     };
@@ -271,14 +275,14 @@ impl Walk<'_> {
     }
 
     fn operation(&mut self, operation: &mut A_Expr) {
-        let own = call(&operation.name, operation.location);
+        let operator_call = call(&operation.name, operation.location);
         let rule = match operation.kind {
-            A_Expr_Kind::AEXPR_OP_ANY | A_Expr_Kind::AEXPR_OP_ALL => Rule::ArrayOperator(own),
+            A_Expr_Kind::AEXPR_OP_ANY | A_Expr_Kind::AEXPR_OP_ALL => Rule::ArrayOperator(operator_call),
             A_Expr_Kind::AEXPR_BETWEEN
             | A_Expr_Kind::AEXPR_NOT_BETWEEN
             | A_Expr_Kind::AEXPR_BETWEEN_SYM
             | A_Expr_Kind::AEXPR_NOT_BETWEEN_SYM => operator(">=", operation.location),
-            _ => Rule::Operator(own),
+            _ => Rule::Operator(operator_call),
         };
         match (&mut operation.lexpr, &mut operation.rexpr) {
             (Some(Node::RowExpr(left)), Some(Node::RowExpr(right))) => {
@@ -382,7 +386,9 @@ impl Walk<'_> {
         match body {
             Node::ReturnStmt(body) => self.assign_all(&mut body.returnval, to),
             Node::SelectStmt(select) => self.assign_outputs(select, to),
-            Node::List(statements) => statements.last_mut().into_iter().flatten().for_each(|it| self.result(it, to)),
+            Node::List(statements) => {
+                statements.last_mut().into_iter().flatten().for_each(|statement| self.result(statement, to))
+            }
             _ => {}
         }
     }

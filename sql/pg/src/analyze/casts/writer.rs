@@ -134,15 +134,24 @@ impl AnalyzerCatalog {
         }
         let mut converted = Vec::new();
         let mut outcome = Ok(());
-        subject.each_candidate(&mut tree.clone(), (&chooser, &types), &mut |site, _, known| {
+        subject.each_candidate(&mut tree.clone(), (&chooser, &types), &mut |site, _, known_types| {
             let is_explicit = matches!(site.rule, Rule::Target(_, rupg_analyze::Context::Explicit));
             // The analyser itself converts through text, where that is written out.
-            let is_needed = |it: &Conversion<'_>| !is_explicit || it.cast.func != 0 || !has_string_side(it.cast);
-            let known = known.into_iter().collect::<Option<Vec<_>>>();
-            match known.filter(|_| outcome.is_ok()).map(|known| chooser.conversions(&site.rule, &known)) {
-                Some(Ok(chosen)) => converted.extend(site.operands.iter().zip(chosen).filter_map(|(operand, own)| {
-                    own.filter(is_needed).map(|own| (Node::clone(operand), own, site.placement, is_explicit))
-                })),
+            let is_needed = |conversion: &Conversion<'_>| {
+                !is_explicit || conversion.cast.func != 0 || !has_string_side(conversion.cast)
+            };
+            let known_types = known_types.into_iter().collect::<Option<Vec<_>>>();
+            match known_types
+                .filter(|_| outcome.is_ok())
+                .map(|known_types| chooser.conversions(&site.rule, &known_types))
+            {
+                Some(Ok(chosen)) => {
+                    converted.extend(site.operands.iter().zip(chosen).filter_map(|(operand, conversion)| {
+                        conversion
+                            .filter(is_needed)
+                            .map(|conversion| (Node::clone(operand), conversion, site.placement, is_explicit))
+                    }))
+                }
                 Some(Err(error)) => outcome = Err(error),
                 None => {}
             }

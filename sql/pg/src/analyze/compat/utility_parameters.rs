@@ -74,10 +74,11 @@ fn value_of<'v>(expr: &Expr, parameters: &'v [Value]) -> Option<&'v Value> {
 /// such as `["new", "id"]` or `["$1"]`.
 pub(crate) fn reference(node: &Node) -> Option<(i32, Vec<String>)> {
     match node {
-        Node::ParamRef(it) => Some((it.location, vec![format!("${}", it.number)])),
-        Node::ColumnRef(it) => {
-            Some((it.location, strings(&it.fields).chain(is_star(node).then_some("*")).map(str::to_owned).collect()))
-        }
+        Node::ParamRef(parameter) => Some((parameter.location, vec![format!("${}", parameter.number)])),
+        Node::ColumnRef(column_ref) => Some((
+            column_ref.location,
+            strings(&column_ref.fields).chain(is_star(node).then_some("*")).map(str::to_owned).collect(),
+        )),
         _ => None,
     }
 }
@@ -138,7 +139,8 @@ pub(crate) fn substitute(text: &str, mut query: Node, arguments: &Arguments, run
 fn sorted_outputs(select: &rupg_sql::nodes::SelectStmt) -> Vec<i32> {
     let is_output = |name: &str| {
         let mut targets = select.targetList.iter().flatten();
-        select.larg.is_some() || targets.any(|it| matches!(it, Node::ResTarget(it) if it.name.as_deref() == Some(name)))
+        select.larg.is_some()
+            || targets.any(|target| matches!(target, Node::ResTarget(target) if target.name.as_deref() == Some(name)))
     };
     let keys = select.sortClause.iter().chain(&select.groupClause).chain(&select.distinctClause).flatten();
     let names = keys.filter_map(|key| reference(if let Node::SortBy(item) = key { item.node.as_ref()? } else { key }));

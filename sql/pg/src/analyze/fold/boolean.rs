@@ -18,27 +18,27 @@ fn constant(value: bool) -> Expr {
 /// Returns the operands of `expr` if it is an `op` (AND or OR) node. Otherwise returns `expr` as a one-element list.
 fn operands_of(op: BoolOp, expr: Expr) -> Vec<Expr> {
     match expr.kind {
-        ExprKind::Bool(own, operands) if own == op => operands,
+        ExprKind::Bool(own_kind, operands) if own_kind == op => operands,
         _ => vec![expr],
     }
 }
 
 /// Joins `operands` with AND or OR. Flattens nested operations of the same kind, and simplifies constant operands.
 pub(super) fn connect(op: BoolOp, operands: Vec<Expr>) -> Expr {
-    let (decisive, mut kept, mut null) = (op == BoolOp::Or, Vec::new(), None);
+    let (decisive, mut remaining, mut null) = (op == BoolOp::Or, Vec::new(), None);
     for operand in operands.into_iter().flat_map(|operand| operands_of(op, operand)) {
         match operand.as_const().map(Value::as_bool) {
             Some(Some(value)) if value == decisive => return operand,
             Some(Some(_)) => {}
             Some(None) => null = Some(operand),
-            None => kept.push(operand),
+            None => remaining.push(operand),
         }
     }
-    kept.extend(null);
-    if kept.len() > 1 {
-        Expr::new(ExprKind::Bool(op, kept), BOOL)
+    remaining.extend(null);
+    if remaining.len() > 1 {
+        Expr::new(ExprKind::Bool(op, remaining), BOOL)
     } else {
-        kept.pop().unwrap_or_else(|| constant(!decisive))
+        remaining.pop().unwrap_or_else(|| constant(!decisive))
     }
 }
 
@@ -88,8 +88,8 @@ pub(super) fn negate(mut expr: Expr) -> Expr {
 /// Simplifies `x = true` to `x`, and `x = false` to `NOT x`.
 pub(super) fn without_comparison(call: &mut Func) -> Option<Expr> {
     let (EQUAL | NOT_EQUAL, [left, right]) = (call.oid, &mut call.args[..]) else { return None };
-    let (known, other) = if left.as_const().is_some() { (left, right) } else { (right, left) };
-    Some(if known.as_const()?.as_bool()? == (call.oid == EQUAL) { take(other) } else { negate(take(other)) })
+    let (constant, other) = if left.as_const().is_some() { (left, right) } else { (right, left) };
+    Some(if constant.as_const()?.as_bool()? == (call.oid == EQUAL) { take(other) } else { negate(take(other)) })
 }
 
 /// Turns `ROW(a, b) IS NULL` into `a IS NULL AND b IS NULL`, and likewise for IS NOT NULL. Returns `None` if a field is

@@ -44,7 +44,8 @@ fn only_query(function: &Function, arguments: &[Expr], runtime: &Runtime<'_>) ->
     let types = Vec::from_iter(arguments.iter().map(|argument| argument.ty));
     // Do not inline a polymorphic function that has parameter defaults, because the defaults get their types only when
     // the function runs.
-    let has_open_default = function.nargdefaults > 0 && function.argtypes.iter().any(|of| is_polymorphic(*of));
+    let has_open_default =
+        function.nargdefaults > 0 && function.argtypes.iter().any(|type_oid| is_polymorphic(*type_oid));
     let (declared, _) = collations::of_routine(function.argtypes.len(), &types);
     if declared.len() != function.argtypes.len() || has_open_default || !runtime.call_scope().tables.is_empty() {
         return None;
@@ -79,7 +80,7 @@ fn reads_case_operand(expr: &Expr) -> bool {
 /// Returns true if the expression is NULL whenever one of its parameters is.
 fn is_strict(expr: &Expr) -> bool {
     !contains(expr, |kind| match kind {
-        ExprKind::Func(call) => tree::function(call.oid).is_none_or(|known| !known.strict),
+        ExprKind::Func(call) => tree::function(call.oid).is_none_or(|function| !function.strict),
         ExprKind::Subscript(subscript) => subscript.assign.is_some(),
         ExprKind::Const(_)
         | ExprKind::Param(_)
@@ -93,12 +94,12 @@ fn is_strict(expr: &Expr) -> bool {
 }
 
 fn cost(expr: &Expr) -> f64 {
-    let own = match &expr.kind {
-        ExprKind::Func(call) => tree::function(call.oid).map_or(1.0, |known| known.cost),
+    let own_cost = match &expr.kind {
+        ExprKind::Func(call) => tree::function(call.oid).map_or(1.0, |function| function.cost),
         ExprKind::Var(_) | ExprKind::Const(_) | ExprKind::Param(_) | ExprKind::Relabel(..) => 0.0,
         _ => 1.0,
     };
-    own + expr.children().into_iter().map(cost).sum::<f64>()
+    own_cost + expr.children().into_iter().map(cost).sum::<f64>()
 }
 
 fn count_uses(expr: &Expr, parameter: usize) -> usize {
@@ -198,10 +199,9 @@ pub fn inline_set_function(relation: &Relation, runtime: &Runtime<'_>) -> Result
 fn can_stand_for(query: &Query, relation: &Relation, runtime: &Runtime<'_>) -> bool {
     let columns = Vec::from_iter(query.targets.iter().filter(|target| !target.junk).map(|target| &target.expr));
     let mut fits = columns.len() == relation.columns.len()
-        && columns
-            .iter()
-            .zip(&relation.columns)
-            .all(|(own, wanted)| own.ty == wanted.ty && (wanted.typmod < 0 || own.typmod == wanted.typmod));
+        && columns.iter().zip(&relation.columns).all(|(column, expected)| {
+            column.ty == expected.ty && (expected.typmod < 0 || column.typmod == expected.typmod)
+        });
     visit(query, &mut |block| {
         let mut calls = block.relations.iter().flat_map(|item| &item.function).flat_map(|from| &from.calls);
         fits &= block.ctes.is_empty()

@@ -68,7 +68,7 @@ fn is_null(expr: &Expr) -> bool {
 }
 
 fn function_volatility(function: u32) -> Volatility {
-    tree::function(function).map_or(Volatility::Volatile, |known| known.volatility)
+    tree::function(function).map_or(Volatility::Volatile, |function| function.volatility)
 }
 
 /// Returns the volatility of an expression's top node, ignoring its operands.

@@ -45,10 +45,10 @@ fn definition_in(create: &DefineStmt) -> Result<CollationDefinition> {
             return Err(Error::new(SqlState::SYNTAX_ERROR, "conflicting or redundant options")
                 .with_detail("FROM cannot be specified together with any other options."));
         }
-        let Some(at) = OPTIONS.iter().position(|known| *known == name) else {
+        let Some(at) = OPTIONS.iter().position(|candidate| *candidate == name) else {
             return Err(syntax(format!("collation attribute \"{name}\" not recognized")));
         };
-        let value = match (&element.arg, option(node).map(|own| own.value)) {
+        let value = match (&element.arg, option(node).map(|option| option.value)) {
             (Some(Node::TypeName(name)), _) => words(&name.names).join("."),
             (_, Some(CopyOptionValue::Text(text))) => text,
             _ => "true".to_owned(),
@@ -195,7 +195,8 @@ impl AnalyzerCatalog {
     /// Returns the user-defined collation with this id as an object.
     pub(crate) fn collation_object(&self, id: u32) -> Option<Object> {
         let UserCollation { schema, name, .. } = self.collations.objects.get(&oids::oid_of_relation(id))?.clone();
-        let objects = Vec::from_iter(self.catalog().schema_by_name(&schema).and_then(|own| object_of(own.oid)));
+        let objects =
+            Vec::from_iter(self.catalog().schema_by_name(&schema).and_then(|schema_row| object_of(schema_row.oid)));
         let (others, tables) = (Vec::new(), Vec::new());
         Some(Object { kind: ObjectKind::Collation, schema, name, others, rule_of: None, tables, objects })
     }
@@ -203,9 +204,9 @@ impl AnalyzerCatalog {
     /// Returns the statements that recreate the user-defined collation with this id, and its comment.
     pub fn collation_statements(&self, id: u32) -> Vec<String> {
         let oid = oids::oid_of_relation(id);
-        let Some(own) = self.collations.objects.get(&oid) else { return Vec::new() };
+        let Some(object) = self.collations.objects.get(&oid) else { return Vec::new() };
         let (name, CollationDefinition { provider, locale, is_deterministic }) =
-            (qualified(&own.schema, &own.name), &own.definition);
+            (qualified(&object.schema, &object.name), &object.definition);
         let options = format!("provider = {}, locale = {}", provider.name(), literal(locale));
         let comment = self.catalog().description(ObjRef::new(PG_COLLATION, oid));
         let comment = comment.map(|text| format!("COMMENT ON COLLATION {name} IS {}", literal(text)));
@@ -231,7 +232,7 @@ impl AnalyzerCatalog {
                     notices.push(super::dependencies::skipping(&match name
                         .iter()
                         .nth_back(1)
-                        .filter(|own| !is_known(own))
+                        .filter(|qualifier| !is_known(qualifier))
                     {
                         Some(schema) => format!("schema \"{schema}\" does not exist"),
                         None => format!("collation \"{}\" does not exist", name.join(".")),
@@ -298,9 +299,9 @@ impl AnalyzerCatalog {
     }
 
     /// Returns the collator of the values of a type, which may be rows, unless a column gives them another collation.
-    pub fn type_collator(&self, of: u32) -> Option<Collator> {
+    pub fn type_collator(&self, type_oid: u32) -> Option<Collator> {
         crate::catalog::types::use_names(self);
-        collations::collator_of_type(of, self)
+        collations::collator_of_type(type_oid, self)
     }
 
     /// Records the collation of the domain that `changed` has in addition to this catalog.
@@ -315,14 +316,14 @@ impl AnalyzerCatalog {
     /// `schemas`. Returns `None` if the type has no collations, and fails with 42804 if there is a clause all the same.
     pub fn collation_for_column(
         &self,
-        of: u32,
+        type_oid: u32,
         name: Option<&[String]>,
         schemas: &[String],
     ) -> Result<Option<Collation>> {
         crate::catalog::types::use_names(self);
         let named = name.map(|name| self.find_collation(name, schemas)).transpose()?;
-        match (self.type_collation(of), named) {
-            (None, Some(_)) => Err(not_collatable(of)),
+        match (self.type_collation(type_oid), named) {
+            (None, Some(_)) => Err(not_collatable(type_oid)),
             (of_type, named) => Ok(named.or(of_type)),
         }
     }
@@ -337,9 +338,9 @@ impl AnalyzerCatalog {
             other => other,
         };
         let (Ok(old), Ok(new)) = (before.view_collations(id, session_snapshot), new) else { return Ok(()) };
-        let of_type = |of: u32| self.type_collation(of).map(|own| own.oid);
+        let of_type = |type_oid: u32| self.type_collation(type_oid).map(|collation| collation.oid);
         for (at, (name, of, _)) in before.columns_of_view(id).into_iter().enumerate() {
-            let [from, to] = [&old, &new].map(|all| all.get(at).and_then(|own| own.collation).or(of_type(of)));
+            let [from, to] = [&old, &new].map(|all| all.get(at).and_then(|column| column.collation).or(of_type(of)));
             if let (Some(from), Some(to), true) = (from, to, from != to) {
                 let (from, to) = (before.collation_name(from), self.collation_name(to));
                 let message = format!("cannot change collation of view column \"{name}\" from \"{from}\" to \"{to}\"");
@@ -356,18 +357,19 @@ impl AnalyzerCatalog {
         let mut texts = self.catalog().relations().filter_map(|relation| relation.view.as_ref());
         let is_collated = self.has_declared_collations() || texts.any(|view| collate::may_have_clause(&view.text));
         let oid = oids::oid_of_relation(id);
-        let Some(view) = self.catalog().relation(oid).filter(|own| is_collated && own.view.is_some()) else {
+        let Some(view) = self.catalog().relation(oid).filter(|candidate| is_collated && candidate.view.is_some())
+        else {
             return Ok(Vec::new());
         };
         let runtime = Runtime::naming(session_snapshot, self);
         let Some(mut query) = rupg_analyze::view_query(&runtime, oid)? else { return Ok(Vec::new()) };
         let targets = collations::put_in(&mut query, self, &runtime, || session_snapshot.schemas.clone())?;
-        if let Some((_, column)) = targets.iter().zip(&view.columns).find(|(own, _)| own.is_conflict()) {
+        if let Some((_, column)) = targets.iter().zip(&view.columns).find(|(collation, _)| collation.is_conflict()) {
             let message = format!("could not determine which collation to use for view column \"{}\"", column.name);
             return Err(collations::runtime::indeterminate(message));
         }
-        let column = |(own, target): (&collations::ExprCollation, &rupg_analyze::Target)| ViewColumn {
-            collation: own.collation().map(|own| own.oid),
+        let column = |(collation, target): (&collations::ExprCollation, &rupg_analyze::Target)| ViewColumn {
+            collation: collation.collation().map(|collation| collation.oid),
             type_mod: target.expr.typmod,
         };
         Ok(targets.iter().zip(&query.targets).map(column).collect())
@@ -375,8 +377,9 @@ impl AnalyzerCatalog {
 
     /// Lets `regcollation` resolve and show the predefined collations, and the user-defined ones of this catalog.
     pub fn add_collation_names(&mut self) -> Result<()> {
-        let built_in = predefined().iter().map(|own| (own.oid, "pg_catalog".to_owned(), own.name.clone()));
-        let of_users = self.collations.objects.iter().map(|(oid, own)| (*oid, own.schema.clone(), own.name.clone()));
+        let built_in = predefined().iter().map(|builtin| (builtin.oid, "pg_catalog".to_owned(), builtin.name.clone()));
+        let of_users =
+            self.collations.objects.iter().map(|(oid, object)| (*oid, object.schema.clone(), object.name.clone()));
         let (all, others) = (Vec::from_iter(built_in.chain(of_users)), self.catalog().next_oid());
         for (oid, schema, name) in all {
             let namespace = self.namespace(&schema)?;

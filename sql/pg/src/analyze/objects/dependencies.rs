@@ -116,8 +116,9 @@ impl ParsedStatement {
         let class = classes.into_iter().find(|class| class.object_type() == drop.removeType);
         let name =
             |name: &Node| if let Node::List(parts) = name { Some(crate::parse::parsed::name_of(parts)) } else { None };
-        let unqualified =
-            [Class::Publication, Class::EventTrigger].into_iter().find(|own| own.object_type() == drop.removeType);
+        let unqualified = [Class::Publication, Class::EventTrigger]
+            .into_iter()
+            .find(|candidate| candidate.object_type() == drop.removeType);
         Some(DropStatement {
             unqualified: unqualified.map(|class| (class, crate::ddl::policy::words(&drop.objects))),
             relations: class.map(|class| (class, drop.objects.iter().flatten().filter_map(name).collect())),
@@ -154,8 +155,8 @@ fn addresses(catalog: &Catalog, is_wanted: impl Fn(u32) -> bool) -> Vec<Address>
         let mut rows = catalog.depends().iter();
         rows.any(|row| row.kind == DependencyKind::Internal && row.object == address.inside())
     };
-    let own = all.filter(|(_, oid)| object_of(*oid).is_some_and(&is_wanted));
-    own.map(|(class, oid)| Address::new(class, oid)).filter(|address| !is_part(address)).collect()
+    let addresses = all.filter(|(_, oid)| object_of(*oid).is_some_and(&is_wanted));
+    addresses.map(|(class, oid)| Address::new(class, oid)).filter(|address| !is_part(address)).collect()
 }
 
 impl AnalyzerCatalog {
@@ -169,7 +170,7 @@ impl AnalyzerCatalog {
         if self.collation_object(id).is_some() {
             return vec![Address::new(PG_COLLATION, oids::oid_of_relation(id))];
         }
-        addresses(self.catalog(), |own| own == id)
+        addresses(self.catalog(), |candidate| candidate == id)
     }
 
     /// The oid of the function behind an operator.
@@ -286,10 +287,10 @@ impl AnalyzerCatalog {
             PG_CONSTRAINT => format!("constraint {}", catalog.constraint(address.oid)?.name),
             PG_TRIGGER => catalog
                 .trigger(address.oid)
-                .and_then(|own| Some(format!("trigger {} on {}", own.name, on(own.relation)?)))?,
-            PG_REWRITE => {
-                catalog.rule(address.oid).and_then(|own| Some(format!("rule {} on {}", own.name, on(own.relation)?)))?
-            }
+                .and_then(|trigger| Some(format!("trigger {} on {}", trigger.name, on(trigger.relation)?)))?,
+            PG_REWRITE => catalog
+                .rule(address.oid)
+                .and_then(|rule| Some(format!("rule {} on {}", rule.name, on(rule.relation)?)))?,
             _ => return None,
         })
     }

@@ -50,8 +50,8 @@ impl AnalyzerCatalog {
         let text = Vec::from_iter(strings(domain).map(quoted)).join(".");
         let found = rupg_analyze::parse_type(&text, &Runtime::naming(session_snapshot, self))?;
         let (of, _) = found.map_err(|error| error.with_position(None))?;
-        let constraint = self.catalog().constraints_of_domain(of).find(|own| own.name == name);
-        constraint.map(|own| own.oid).ok_or_else(|| {
+        let constraint = self.catalog().constraints_of_domain(of).find(|candidate| candidate.name == name);
+        constraint.map(|constraint| constraint.oid).ok_or_else(|| {
             let domain = Vec::from_iter(strings(domain)).join(".");
             Error::new(SqlState::UNDEFINED_OBJECT, format!("constraint \"{name}\" for domain {domain} does not exist"))
         })
@@ -59,14 +59,16 @@ impl AnalyzerCatalog {
 
     /// Returns the statement that marks the constraint `name` of the domain `id` as not valid.
     pub(crate) fn not_valid_mark(&self, id: u32, name: &str) -> Option<String> {
-        let domain = self.object(id).map(|own| qualified(&own.schema, &own.name))?;
+        let domain = self.object(id).map(|object| qualified(&object.schema, &object.name))?;
         Some(format!("ALTER DOMAIN {domain} ADD CONSTRAINT {} CHECK (true) NOT VALID", quoted(name)))
     }
 
     /// Returns the marks for all constraints of the domain `id` that are not valid. Any other object has none.
     pub(crate) fn not_valid_marks(&self, id: u32) -> Vec<String> {
-        let constraints =
-            self.catalog().constraints().filter(|own| !own.validated && object_of(own.domain) == Some(id));
-        constraints.filter_map(|own| self.not_valid_mark(id, &own.name)).collect()
+        let constraints = self
+            .catalog()
+            .constraints()
+            .filter(|constraint| !constraint.validated && object_of(constraint.domain) == Some(id));
+        constraints.filter_map(|constraint| self.not_valid_mark(id, &constraint.name)).collect()
     }
 }

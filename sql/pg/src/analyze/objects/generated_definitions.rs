@@ -138,7 +138,7 @@ impl AnalyzerCatalog {
 
     /// Returns a name for the copy of a statistics object on the table `table`, which is none of `taken`, and the part
     /// of its CREATE STATISTICS between the name and FROM.
-    pub fn copy_of_statistics(&self, id: u32, table: &str, taken: &[String]) -> Result<(String, String)> {
+    pub fn copy_of_statistics(&self, id: u32, table: &str, taken_names: &[String]) -> Result<(String, String)> {
         let gone = || Error::internal(format!("object {id} has gone"));
         let row = self.catalog().stat_ext(oid_of_relation(id)).ok_or_else(gone)?;
         let Value::Text(keys) = self.shown_statistics(STATISTICS_COLUMNS, row.oid, &[])? else {
@@ -148,13 +148,13 @@ impl AnalyzerCatalog {
         columns.extend(expressions.iter().map(|_| "expr".to_owned()));
         let columns = columns.join("_");
         let labels =
-            (0..=taken.len()).map(|number| if number == 0 { "stat".to_owned() } else { format!("stat{number}") });
+            (0..=taken_names.len()).map(|number| if number == 0 { "stat".to_owned() } else { format!("stat{number}") });
         let mut names = labels.map(|label| rupg_catalog::names::make_object_name(table, Some(&columns), Some(&label)));
         let kinds = [(b'd', "ndistinct"), (b'f', "dependencies"), (b'm', "mcv")];
         let kinds =
             Vec::from_iter(kinds.iter().filter(|(letter, _)| row.kinds.contains(letter)).map(|(_, kind)| *kind));
         let kinds = if kinds.is_empty() { String::new() } else { format!("({}) ", kinds.join(", ")) };
-        Ok((names.find(|name| !taken.contains(name)).ok_or_else(gone)?, format!("{kinds}ON {keys}")))
+        Ok((names.find(|name| !taken_names.contains(name)).ok_or_else(gone)?, format!("{kinds}ON {keys}")))
     }
 
     /// Returns the words after COMMENT ON for one of these objects; `None` for any other address.

@@ -225,9 +225,10 @@ const POLYMORPHIC: [&[u32]; 4] = [
 fn check_results(catalog: &Catalog, id: u32) -> Result<()> {
     let room = oids::of_object(id);
     let Some(function) = catalog.functions().find(|function| room.contains(&function.oid)) else { return Ok(()) };
-    let given = function.allargtypes.iter().zip(&function.argmodes);
-    let given = given.filter(|(_, mode)| matches!(mode, b'o' | b'b' | b't')).map(|(given, _)| *given);
-    for result in given.chain([function.rettype]) {
+    let output_types = function.allargtypes.iter().zip(&function.argmodes);
+    let output_types =
+        output_types.filter(|(_, mode)| matches!(mode, b'o' | b'b' | b't')).map(|(type_oid, _)| *type_oid);
+    for result in output_types.chain([function.rettype]) {
         let Some(family) = POLYMORPHIC.into_iter().find(|family| family.contains(&result)) else { continue };
         if function.argtypes.iter().any(|argument| family.contains(argument)) {
             continue;
@@ -235,8 +236,9 @@ fn check_results(catalog: &Catalog, id: u32) -> Result<()> {
         let names: Vec<String> = family.iter().map(|oid| rupg_types::format_type(*oid).into_owned()).collect();
         let (last, others) = names.split_last().expect("no list is empty");
         let comma = if others.len() > 1 { "," } else { "" };
-        let (shown, others) = (rupg_types::format_type(result), others.join(", "));
-        let detail = format!("A result of type {shown} requires at least one input of type {others}{comma} or {last}.");
+        let (type_name, others) = (rupg_types::format_type(result), others.join(", "));
+        let detail =
+            format!("A result of type {type_name} requires at least one input of type {others}{comma} or {last}.");
         let state = SqlState::INVALID_FUNCTION_DEFINITION;
         return Err(Error::new(state, "cannot determine result data type").with_detail(detail));
     }
@@ -423,7 +425,7 @@ impl AnalyzerCatalog {
         statements.iter().try_for_each(|text| self.add_aliases(text))?;
         let before = Arc::clone(self.catalog());
         let is_unrelated = |oid: u32| object_of(oid).is_some_and(|id| !parts.contains(&id));
-        self.hide_until_changed(|known| match known {
+        self.hide_until_changed(|entry| match entry {
             SessionType::Row(row) => {
                 is_unrelated(row.oid)
                     && before.relation(row.relation).is_some_and(|relation| relation.kind == RelKind::View)
@@ -473,8 +475,10 @@ impl AnalyzerCatalog {
     /// given as a string (`AS '…'`), and does nothing for other objects.
     pub fn set_body_path(&mut self, id: u32, schemas: &[String]) -> Result<()> {
         let catalog = self.catalog();
-        let Some(oid) =
-            catalog.function(oids::of_object(id).start).filter(|own| !own.src.is_empty()).map(|own| own.oid)
+        let Some(oid) = catalog
+            .function(oids::of_object(id).start)
+            .filter(|function| !function.src.is_empty())
+            .map(|function| function.oid)
         else {
             return Ok(());
         };
@@ -486,7 +490,8 @@ impl AnalyzerCatalog {
         if !path.contains(&oids::PG_CATALOG) {
             path.insert(0, oids::PG_CATALOG);
         }
-        self.catalog_mut().alter_function(oid, |own| own.body.iter_mut().for_each(|body| body.path.clone_from(&path)))
+        self.catalog_mut()
+            .alter_function(oid, |function| function.body.iter_mut().for_each(|body| body.path.clone_from(&path)))
     }
 
     /// Adds a domain to this catalog, but omits its DEFAULT, which may reference a sequence that this catalog lacks.
@@ -594,8 +599,8 @@ impl AnalyzerCatalog {
     /// Returns the schema of the multirange type that belongs to the range type `id`.
     pub fn multirange_schema(&self, id: u32) -> Option<&str> {
         let row = self.catalog().types().find(|row| object_of(row.oid) == Some(id) && is_multirange(row))?;
-        let own = self.catalog().schema(row.namespace).map(|schema| schema.name.as_str());
-        own.or((row.namespace == oids::PUBLIC).then_some("public"))
+        let schema_name = self.catalog().schema(row.namespace).map(|schema| schema.name.as_str());
+        schema_name.or((row.namespace == oids::PUBLIC).then_some("public"))
     }
 
     /// Adds the objects whose definitions are generated to the result of [`entries`].
@@ -666,9 +671,9 @@ impl AnalyzerCatalog {
         extensions::base_type::catalog::check(&parsed.node, &changed)?;
         changed.commit_enums();
         self.set_catalog(changed);
-        let made: &AnalyzerCatalog = self;
+        let extended: &AnalyzerCatalog = self;
         if let Some((oid, view)) =
-            crate::compat::views::view_columns::corrected(&parsed.node, || Runtime::naming(session_snapshot, made))
+            crate::compat::views::view_columns::corrected(&parsed.node, || Runtime::naming(session_snapshot, extended))
         {
             self.catalog_mut().set_view_text(oid, view.text, view.path)?;
         }
@@ -689,14 +694,14 @@ impl AnalyzerCatalog {
         create: &CreateFunctionStmt,
         session_snapshot: &SessionSnapshot,
     ) -> Result<Vec<Error>> {
-        let mut made = self.clone();
-        let notices = made.run(parsed, &SessionSnapshot { check_bodies: false, ..session_snapshot.clone() })?;
-        let mut plain = made.clone();
-        plain.set_catalog(without_rules(made.catalog())?);
+        let mut extended = self.clone();
+        let notices = extended.run(parsed, &SessionSnapshot { check_bodies: false, ..session_snapshot.clone() })?;
+        let mut plain = extended.clone();
+        plain.set_catalog(without_rules(extended.catalog())?);
         let runtime = Runtime::naming(session_snapshot, &plain);
         let mut again = CreateFunctionStmt { replace: true, ..create.clone() };
         let is_made = |function: &&Function| function.body.as_ref().is_some_and(|body| body.text == parsed.text());
-        let function = made.catalog().functions().find(is_made).filter(|function| function.lang == oids::SQL);
+        let function = extended.catalog().functions().find(is_made).filter(|function| function.lang == oids::SQL);
         let corrected =
             function.map(|function| super::sql_body::validated_source(function, &runtime)).transpose()?.flatten();
         for option in again.options.iter_mut().flatten() {
@@ -706,7 +711,7 @@ impl AnalyzerCatalog {
                 option.arg = Some(Node::List(vec![Some(Node::String(body.as_str().into()))]));
             }
         }
-        let (again, mut checked) = (Node::CreateFunctionStmt(Box::new(again)), Catalog::clone(made.catalog()));
+        let (again, mut checked) = (Node::CreateFunctionStmt(Box::new(again)), Catalog::clone(extended.catalog()));
         let result = rupg_analyze::define(&again, parsed.text(), &runtime, &mut checked, OWNER).result;
         // Ignore two errors in the function's body, because a call may succeed despite them:
         // - a result column used by ORDER BY cannot be cast (a call wraps the body in a query that does the cast);
@@ -715,7 +720,7 @@ impl AnalyzerCatalog {
             |error: &Error| is_sorted_cast(error) || error.message().ends_with("ON CONFLICT specification");
         result.err().filter(|error| !waits_for_call(error)).map_or(Ok(()), |error| Err(pg15::worded(error)))?;
         drop(runtime);
-        *self = made;
+        *self = extended;
         Ok(notices)
     }
 }

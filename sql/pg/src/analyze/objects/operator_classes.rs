@@ -112,8 +112,8 @@ fn method_name(method: u32) -> &'static str {
 
 /// Returns the qualified name of a built-in or user-defined operator family.
 fn family_name(catalog: &Catalog, oid: u32) -> Option<String> {
-    let own = catalog.opfamily(oid).map(|row| qualified(schema_name(catalog, row.namespace), &row.name));
-    own.or_else(|| builtin::named_by_oid(Named::Opfamily, oid).map(|row| qualified("pg_catalog", row.name)))
+    let family_name = catalog.opfamily(oid).map(|row| qualified(schema_name(catalog, row.namespace), &row.name));
+    family_name.or_else(|| builtin::named_by_oid(Named::Opfamily, oid).map(|row| qualified("pg_catalog", row.name)))
 }
 
 /// Returns PostgreSQL 15's error for a statement with a support function whose number its access method does not have.
@@ -199,7 +199,7 @@ impl AnalyzerCatalog {
         }
         let size = |catalog: &Catalog, family: u32| {
             let members = catalog.amops().map(|row| row.family).chain(catalog.amprocs().map(|row| row.family));
-            members.chain(catalog.opclasses().map(|row| row.family)).filter(|own| *own == family).count()
+            members.chain(catalog.opclasses().map(|row| row.family)).filter(|member| *member == family).count()
         };
         let catalog = self.catalog();
         let mut changed = catalog.opfamilies().filter(|row| size(catalog, row.oid) != size(before.catalog(), row.oid));
@@ -252,10 +252,17 @@ impl AnalyzerCatalog {
     /// Returns the user-defined operator class or family with this id.
     pub(crate) fn class_or_family(&self, id: u32) -> Option<Object> {
         let (catalog, oid) = (self.catalog(), oid_of_relation(id));
-        let (kind, namespace, name, members, own) = match user_class(catalog, oid) {
+        let (kind, namespace, name, members, own_types) = match user_class(catalog, oid) {
             Some(class) => {
-                let (members, own) = (Members::of(catalog, class.family, Some(oid)), [class.intype, class.keytype]);
-                (ObjectKind::OperatorClass, class.namespace, &class.name, members, [&own[..], &[class.family]].concat())
+                let (members, own_types) =
+                    (Members::of(catalog, class.family, Some(oid)), [class.intype, class.keytype]);
+                (
+                    ObjectKind::OperatorClass,
+                    class.namespace,
+                    &class.name,
+                    members,
+                    [&own_types[..], &[class.family]].concat(),
+                )
             }
             None => {
                 let family = user_family(catalog, oid)?;
@@ -268,7 +275,7 @@ impl AnalyzerCatalog {
                 )
             }
         };
-        let used = BTreeSet::from_iter(members.references().chain(own).chain([namespace]));
+        let used = BTreeSet::from_iter(members.references().chain(own_types).chain([namespace]));
         Some(Object {
             kind,
             schema: schema_name(catalog, namespace).to_owned(),
@@ -311,10 +318,11 @@ impl AnalyzerCatalog {
         };
         let operator = |row: &&AmOp| {
             crate::catalog::thread_types::include(self.types());
-            let own = catalog.operator(row.operator).map(|own| (own.namespace, own.name.as_str()));
-            let (namespace, name) = own.or_else(|| {
+            let operator_name =
+                catalog.operator(row.operator).map(|operator| (operator.namespace, operator.name.as_str()));
+            let (namespace, name) = operator_name.or_else(|| {
                 // The comparisons of an extension's type are in the schema of that type.
-                let namespace = catalog.type_by_oid(row.left).map_or(PG_CATALOG, |of| of.namespace);
+                let namespace = catalog.type_by_oid(row.left).map_or(PG_CATALOG, |type_row| type_row.namespace);
                 Some((namespace, builtin::operator_by_oid(row.operator)?.name))
             })?;
             let order = family_name(catalog, row.sortfamily).map(|family| format!(" FOR ORDER BY {family}"));
@@ -360,8 +368,11 @@ impl AnalyzerCatalog {
         let all = (built_in.map(|row| (row.oid, row.method, row.namespace, row.name)))
             .chain(classes.filter(|_| is_class))
             .chain(families.filter(|_| !is_class));
-        let named = Vec::from_iter(all.filter(|(_, own, _, own_name)| *own == method && *own_name == name));
-        path.into_iter().find_map(|namespace| named.iter().find(|(_, _, own, _)| *own == namespace).map(|row| row.0))
+        let named =
+            Vec::from_iter(all.filter(|(_, row_method, _, own_name)| *row_method == method && *own_name == name));
+        path.into_iter().find_map(|namespace| {
+            named.iter().find(|(_, _, row_namespace, _)| *row_namespace == namespace).map(|row| row.0)
+        })
     }
 
     /// Resolves the class or family that COMMENT or OWNER TO names. Returns `None` for another kind of object. Fails
@@ -379,11 +390,11 @@ impl AnalyzerCatalog {
         let Node::List(parts) = name else { return None };
         let (method, name) = (name_of(parts.get(..1)?).1, parts.get(1..)?);
         let undefined = |message: String| Some(Err(Error::new(SqlState::UNDEFINED_OBJECT, message)));
-        let known = METHODS.iter().find(|(known, _)| *known == method).map(|(_, oid)| *oid);
-        let Some(known) = known.or_else(|| extensions::access_method(&method)) else {
+        let method_oid = METHODS.iter().find(|(candidate, _)| *candidate == method).map(|(_, oid)| *oid);
+        let Some(method_oid) = method_oid.or_else(|| extensions::access_method(&method)) else {
             return undefined(format!("access method \"{method}\" does not exist"));
         };
-        let Some(oid) = self.find_class_or_family(system_table, (known, name), session_snapshot) else {
+        let Some(oid) = self.find_class_or_family(system_table, (method_oid, name), session_snapshot) else {
             let name = words(name).join(".");
             return undefined(format!("{noun} \"{name}\" does not exist for access method \"{method}\""));
         };

@@ -75,7 +75,7 @@ impl AnalyzerCatalog {
         let Some(key) = key.cloned() else { return Ok(None) };
         thread_types::include(self.types());
         let classes =
-            key.classes.iter().map(|own| partition_classes::builtin_equivalent(catalog, *own).unwrap_or(*own));
+            key.classes.iter().map(|class| partition_classes::builtin_equivalent(catalog, *class).unwrap_or(*class));
         let builtin = PartitionKey { classes: classes.collect(), ..key.clone() };
         self.catalog_mut().set_partition_key(table, builtin)?;
         Ok(Some(key))

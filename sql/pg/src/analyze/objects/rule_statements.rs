@@ -36,7 +36,7 @@ fn check_returning_place(rule: &RuleStmt) -> Result<()> {
         .iter_mut()
         .flatten()
         .filter_map(rule_returning::Write::of)
-        .filter(|own| own.returning.is_some())
+        .filter(|write| write.returning.is_some())
         .count();
     let message = match count {
         0 => return Ok(()),
@@ -58,16 +58,16 @@ fn check_returning_list(list: &Query, relation: &Relation, runtime: &Runtime<'_>
             true if entry.typmod == column.typmod || entry.typmod.min(column.typmod) < 0 => continue,
             true => ("size", [entry.typmod, column.typmod]),
         };
-        let shown = |of: u32, modifier: i32| match modifier {
-            -1 => types::shown(of),
-            _ => types::shown_with(of, modifier, runtime),
+        let type_name = |type_oid: u32, modifier: i32| match modifier {
+            -1 => types::shown(type_oid),
+            _ => types::shown_with(type_oid, modifier, runtime),
         };
-        let (own, wanted) = (shown(entry.ty, modifiers[0]), shown(column.ty, modifiers[1]));
+        let (actual, expected) = (type_name(entry.ty, modifiers[0]), type_name(column.ty, modifiers[1]));
         return Err(invalid(format!(
             "RETURNING list's entry {number} has different {what} from column \"{}\"",
             column.name
         ))
-        .with_detail(format!("RETURNING list entry has type {own}, but column has type {wanted}.")));
+        .with_detail(format!("RETURNING list entry has type {actual}, but column has type {expected}.")));
     }
     columns.next().map_or(Ok(()), |_| Err(invalid("RETURNING list has too few entries")))
 }
@@ -140,8 +140,8 @@ impl AnalyzerCatalog {
             return Err(invalid(format!("non-view rule for \"{}\" must not be named \"{VIEW_RULE}\"", relation.name)));
         }
         let (object, catalog) = (ObjRef::new(PG_REWRITE, oid), self.catalog_mut());
-        let own = catalog.depends().iter().filter(|row| row.object == object && row.kind == DepKind::Normal);
-        let used = Vec::from_iter(own.map(|row| row.referenced));
+        let dependencies = catalog.depends().iter().filter(|row| row.object == object && row.kind == DepKind::Normal);
+        let used = Vec::from_iter(dependencies.map(|row| row.referenced));
         let (comment, next_oid) = (catalog.description(object).map(str::to_owned), catalog.next_oid());
         catalog.remove(&[Target { object, flags: 0, dependee: None }])?;
         catalog.set_next_oid(oid);

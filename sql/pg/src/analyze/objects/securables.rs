@@ -89,7 +89,7 @@ impl AnalyzerCatalog {
     pub fn returns_event_trigger(&self, id: u32) -> bool {
         self.catalog()
             .function(oids::oid_of_relation(id))
-            .is_some_and(|own| own.rettype == rupg_types::oid::EVENT_TRIGGER)
+            .is_some_and(|function| function.rettype == rupg_types::oid::EVENT_TRIGGER)
     }
 
     /// `pg_language.oid` of the function with this object id; `None` for an aggregate.

@@ -113,8 +113,8 @@ impl AnalyzerCatalog {
         };
         let alias = if class == PG_TS_CONFIG { oid::REGCONFIG } else { oid::REGDICTIONARY };
         let found = rupg_func::input(alias, &name, -1, &Runtime::naming(session_snapshot, self))?.as_oid();
-        let own = found.filter(|oid| object_of(*oid).is_some_and(|id| oid_of_relation(id) == *oid));
-        own.ok_or_else(|| not_yet("a change of a built-in text search configuration or dictionary"))
+        let user_oids = found.filter(|oid| object_of(*oid).is_some_and(|id| oid_of_relation(id) == *oid));
+        user_oids.ok_or_else(|| not_yet("a change of a built-in text search configuration or dictionary"))
     }
 
     /// Runs a text search statement that the rupg library lacks. Returns `false` for a statement that rupg runs.
@@ -178,11 +178,11 @@ impl AnalyzerCatalog {
         let row = self.catalog().ts_dictionary(oid).cloned().ok_or_else(gone)?;
         let mut all = tsdict::deserialize(row.options.as_deref().unwrap_or_default())?;
         for (name, option) in options(changes) {
-            all.retain(|(known, _)| known != name);
+            all.retain(|(candidate, _)| candidate != name);
             all.extend(value_of(option).map(|value| (name.to_owned(), value)));
         }
-        let shown = all.iter().map(|(name, value)| format!("{} = '{}'", quoted(name), value.replace('\'', "''")));
-        let options = Some(Vec::from_iter(shown).join(", ")).filter(|text| !text.is_empty());
+        let assignments = all.iter().map(|(name, value)| format!("{} = '{}'", quoted(name), value.replace('\'', "''")));
+        let options = Some(Vec::from_iter(assignments).join(", ")).filter(|text| !text.is_empty());
         let name = written(self.catalog(), row.namespace, &row.name);
         let statement =
             dictionary_statement(self.catalog(), &TsDictionary { options, ..row }, &name).ok_or_else(gone)?;
@@ -206,9 +206,9 @@ impl AnalyzerCatalog {
 
     /// Runs CREATE TEXT SEARCH DICTIONARY if its template is `unaccent`. Returns `false` for another template.
     fn create_unaccent_dictionary(&mut self, create: &DefineStmt, session_snapshot: &SessionSnapshot) -> Result<bool> {
-        let (template, given): (Vec<_>, Vec<_>) =
+        let (template, arguments): (Vec<_>, Vec<_>) =
             options(&create.definition).partition(|(name, _)| *name == "template");
-        let Some((_, template)) = template.last().filter(|(_, own)| value_of(own).as_deref() == Some("unaccent"))
+        let Some((_, template)) = template.last().filter(|(_, option)| value_of(option).as_deref() == Some("unaccent"))
         else {
             return Ok(false);
         };
@@ -218,8 +218,9 @@ impl AnalyzerCatalog {
         let mut catalog = Catalog::clone(self.catalog());
         let object = ObjRef::new(PG_TS_DICT, catalog.next_oid());
         rupg_analyze::define(&node, "", &Runtime::naming(session_snapshot, self), &mut catalog, OWNER).result?;
-        let given = Vec::from_iter(given.iter().map(|(name, option)| (*name, value_of(option).unwrap_or_default())));
-        let options = Some(unaccent::check_options(&given)?.to_owned());
+        let arguments =
+            Vec::from_iter(arguments.iter().map(|(name, option)| (*name, value_of(option).unwrap_or_default())));
+        let options = Some(unaccent::check_options(&arguments)?.to_owned());
         let row = catalog.ts_dictionary(object.oid).cloned().ok_or_else(gone)?;
         catalog.remove(&[Target { object, flags: 0, dependee: None }])?;
         catalog.set_next_oid(object.oid);

@@ -57,9 +57,12 @@ impl Statement {
     /// and for a body whose meaning depends on the call or that `check_function_bodies` exempts.
     pub fn of_trial_call(id: u32, runtime: &Runtime<'_>) -> Vec<Result<Vec<Self>>> {
         let function = runtime.names().and_then(|names| names.catalog().function(names.oid_of_object(id)?));
-        let function =
-            function.filter(|own| own.lang == SQL && (own.src.is_empty() || runtime.session_snapshot.check_bodies));
-        let Some(function) = function.filter(|own| !own.argtypes.iter().any(|of| is_polymorphic(*of))) else {
+        let function = function.filter(|candidate| {
+            candidate.lang == SQL && (candidate.src.is_empty() || runtime.session_snapshot.check_bodies)
+        });
+        let Some(function) =
+            function.filter(|candidate| !candidate.argtypes.iter().any(|type_oid| is_polymorphic(*type_oid)))
+        else {
             return Vec::new();
         };
         let body = match SqlBody::new(function.oid, runtime) {

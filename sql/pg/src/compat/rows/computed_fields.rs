@@ -17,7 +17,7 @@ use crate::{
 
 /// Returns the user-defined functions that a statement may name, and whose first argument may be a row.
 pub(crate) fn functions(env: &dyn Env) -> impl Iterator<Item = &Function> {
-    let is_row = |of: &u32| *of == oid::RECORD || types::is_complex(*of);
+    let is_row = |type_oid: &u32| *type_oid == oid::RECORD || types::is_complex(*type_oid);
     let all = env.catalog().into_iter().flat_map(|catalog| catalog.functions());
     all.filter(move |function| function.argtypes.first().is_some_and(is_row))
 }
@@ -29,7 +29,9 @@ pub(crate) fn correct(reference: &ColumnRef, scope: &Scope<'_>, tokens: &Tokens<
         return false;
     }
     let columns = scope.relation(row).map(|item| scope.columns(item));
-    let lacks_column = columns.is_some_and(|all| all.iter().all(|own| own.as_ref().is_some_and(|own| *own != **name)));
+    let lacks_column = columns.is_some_and(|all| {
+        all.iter().all(|field_name| field_name.as_ref().is_some_and(|field_name| *field_name != **name))
+    });
     let Some(first) = tokens.at(reference.location).filter(|_| lacks_column) else { return false };
     let last = first + 2 * (reference.fields.len() - 1);
     let call = format!("{}({}.*)", rupg_func::quote_identifier(name), tokens.word(last - 2));

@@ -10,13 +10,13 @@ use crate::parse::parsed::not_yet;
 /// The rupg library would return it as one column instead of one per field.
 pub(crate) fn check(query: &Query) -> Result<()> {
     for target in &query.targets {
-        let of = target.expr.ty;
+        let type_oid = target.expr.ty;
         if let ExprKind::Var(var) = target.expr.kind
             && var.levels_up == 0
             && let Some(function) = query.relations.get(var.relation).and_then(|relation| relation.function.as_ref())
-            && function.calls.iter().any(|(call, _)| call.ty == of)
-            && types::base(of) != of
-            && types::is_complex(types::base(of))
+            && function.calls.iter().any(|(call, _)| call.ty == type_oid)
+            && types::base(type_oid) != type_oid
+            && types::is_complex(types::base(type_oid))
         {
             return Err(not_yet("a function in FROM that returns a domain over a composite type"));
         }

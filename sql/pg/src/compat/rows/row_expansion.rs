@@ -85,11 +85,11 @@ pub(in crate::compat) fn locate(
     let mut inside = None;
     each_node(rows.iter_mut().flatten().flatten().find_map(|item| is_wanted(item).then_some(item))?, &mut |node| {
         let location = match node {
-            Node::ColumnRef(it) => it.location,
-            Node::ParamRef(it) => it.location,
-            Node::FuncCall(it) => it.location,
-            Node::A_Const(it) => it.location,
-            Node::SubLink(it) => it.location,
+            Node::ColumnRef(column_ref) => column_ref.location,
+            Node::ParamRef(parameter) => parameter.location,
+            Node::FuncCall(call) => call.location,
+            Node::A_Const(constant) => constant.location,
+            Node::SubLink(sublink) => sublink.location,
             _ => return,
         };
         inside = inside.or(tokens.at(location));

@@ -48,7 +48,7 @@ pub(crate) fn statement(tokens: &Tokens<'_>) -> Option<String> {
     if tokens.name(tokens.all.len().checked_sub(1)?) != MARKER {
         return None;
     }
-    let mut texts = tokens.all.iter().filter(|own| own.kind == token::SCONST).filter_map(|own| own.text());
+    let mut texts = tokens.all.iter().filter(|token| token.kind == token::SCONST).filter_map(|token| token.text());
     let (channel, payload) = (quoted(texts.next()?), texts.next()?);
     Some(if payload.is_empty() {
         format!("NOTIFY {channel}")

@@ -34,12 +34,12 @@ impl<'a> Write<'a> {
     /// Returns `None` for any other statement.
     pub(crate) fn of(statement: &'a mut Node) -> Option<Self> {
         let (table, returning, from) = match statement {
-            Node::InsertStmt(it) => (&it.relation, &mut it.returningClause, None),
-            Node::UpdateStmt(it) => {
-                (&it.relation, &mut it.returningClause, (!it.fromClause.is_empty()).then_some("from"))
+            Node::InsertStmt(insert) => (&insert.relation, &mut insert.returningClause, None),
+            Node::UpdateStmt(update) => {
+                (&update.relation, &mut update.returningClause, (!update.fromClause.is_empty()).then_some("from"))
             }
-            Node::DeleteStmt(it) => {
-                (&it.relation, &mut it.returningClause, (!it.usingClause.is_empty()).then_some("using"))
+            Node::DeleteStmt(delete) => {
+                (&delete.relation, &mut delete.returningClause, (!delete.usingClause.is_empty()).then_some("using"))
             }
             _ => return None,
         };

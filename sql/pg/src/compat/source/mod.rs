@@ -140,10 +140,10 @@ pub(crate) fn edits(text: &str, mut statement: Node, mut scope: Scope<'_>) -> Ed
     if let Node::CreateFunctionStmt(function) = &statement {
         for parameter in function.parameters.iter().flatten() {
             if let Node::FunctionParameter(parameter) = parameter
-                && let (Some(name), Some(of)) = (&parameter.name, &parameter.argType)
+                && let (Some(name), Some(type_name)) = (&parameter.name, &parameter.argType)
             {
-                let parts = Vec::from_iter(strings(&of.names).map(crate::parse::parsed::quoted));
-                scope.declare_as(name, &format!("{}{}", parts.join("."), "[]".repeat(of.arrayBounds.len())));
+                let parts = Vec::from_iter(strings(&type_name.names).map(crate::parse::parsed::quoted));
+                scope.declare_as(name, &format!("{}{}", parts.join("."), "[]".repeat(type_name.arrayBounds.len())));
             }
         }
     }
@@ -219,9 +219,15 @@ impl Walk<'_> {
                 }
                 self.write(None, insert.relation.take(), List::new());
             }
-            Node::UpdateStmt(it) => self.write(it.withClause.take(), it.relation.take(), take(&mut it.fromClause)),
-            Node::DeleteStmt(it) => self.write(it.withClause.take(), it.relation.take(), take(&mut it.usingClause)),
-            Node::MergeStmt(it) => self.write(it.withClause.take(), it.relation.take(), vec![it.sourceRelation.take()]),
+            Node::UpdateStmt(update) => {
+                self.write(update.withClause.take(), update.relation.take(), take(&mut update.fromClause))
+            }
+            Node::DeleteStmt(delete) => {
+                self.write(delete.withClause.take(), delete.relation.take(), take(&mut delete.usingClause))
+            }
+            Node::MergeStmt(merge) => {
+                self.write(merge.withClause.take(), merge.relation.take(), vec![merge.sourceRelation.take()])
+            }
             Node::TypeCast(cast) => standard_domains::correct(cast, &self.tokens, &mut self.edits),
             Node::FuncCall(call) if self.is_definition => {
                 any_array::correct(call, &self.scope, &self.tokens, &mut self.edits);
@@ -299,7 +305,9 @@ impl Walk<'_> {
     /// column in `targets` is left alone.
     fn key(&mut self, key: &mut Node, targets: &List) {
         let is_output = |name: &str| {
-            targets.iter().any(|it| matches!(it, Some(Node::ResTarget(target)) if target.name.as_deref() == Some(name)))
+            targets.iter().any(
+                |candidate| matches!(candidate, Some(Node::ResTarget(target)) if target.name.as_deref() == Some(name)),
+            )
         };
         match key {
             Node::SortBy(item) => item.node.iter_mut().for_each(|key| self.key(key, targets)),

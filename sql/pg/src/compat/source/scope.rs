@@ -75,7 +75,7 @@ fn alias(item: &Node) -> Option<&Alias> {
 fn calls(function: &RangeFunction) -> impl Iterator<Item = (&Node, &List)> {
     function.functions.iter().filter_map(|pair| {
         let Some(Node::List(pair)) = pair else { return None };
-        let definitions = if let Some(Some(Node::List(own))) = pair.get(1) { own } else { &function.coldeflist };
+        let definitions = if let Some(Some(Node::List(list))) = pair.get(1) { list } else { &function.coldeflist };
         Some((pair.first()?.as_ref()?, definitions))
     })
 }
@@ -106,17 +106,17 @@ impl<'a> Scope<'a> {
     }
 
     /// Adds a function argument.
-    pub(crate) fn declare(&mut self, name: &str, of: u32) {
-        self.types.push((name.to_owned(), of));
+    pub(crate) fn declare(&mut self, name: &str, type_oid: u32) {
+        self.types.push((name.to_owned(), type_oid));
         let variable =
-            self.fields(of).map(|columns| RowVariable { name: name.to_owned(), columns, is_expandable: false });
+            self.fields(type_oid).map(|columns| RowVariable { name: name.to_owned(), columns, is_expandable: false });
         self.variables.extend(variable);
     }
 
     /// Like `declare`, with the type given as SQL text.
     pub(crate) fn declare_as(&mut self, name: &str, type_name: &str) {
-        if let Ok(Ok((of, _))) = rupg_analyze::parse_type(type_name, self.env) {
-            self.declare(name, of);
+        if let Ok(Ok((type_oid, _))) = rupg_analyze::parse_type(type_name, self.env) {
+            self.declare(name, type_oid);
         }
     }
 
@@ -241,8 +241,13 @@ impl<'a> Scope<'a> {
         })
     }
 
-    fn fields(&self, of: u32) -> Option<Columns> {
-        Some(rupg_analyze::row_type_fields(self.env, types::base(of))?.into_iter().map(|field| Some(field.0)).collect())
+    fn fields(&self, type_oid: u32) -> Option<Columns> {
+        Some(
+            rupg_analyze::row_type_fields(self.env, types::base(type_oid))?
+                .into_iter()
+                .map(|field| Some(field.0))
+                .collect(),
+        )
     }
 
     fn function_columns(&self, function: &RangeFunction) -> Columns {
@@ -320,7 +325,7 @@ impl<'a> Scope<'a> {
 
 impl Variables for Scope<'_> {
     fn column(&self, names: &[&str], _: Option<usize>) -> rupg_common::Result<Option<Variable>> {
-        let variable = self.types.iter().find(|known| names.first() == Some(&known.0.as_str())).map(|known| known.1);
+        let variable = self.types.iter().find(|entry| names.first() == Some(&entry.0.as_str())).map(|entry| entry.1);
         let field = |row: u32, name: &&str| {
             rupg_analyze::row_type_fields(self.env, row)?
                 .into_iter()

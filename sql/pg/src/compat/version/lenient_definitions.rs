@@ -14,8 +14,9 @@ fn options(list: &List) -> impl Iterator<Item = &DefElem> {
 pub(crate) fn check(node: &Node) -> Result<()> {
     match node {
         Node::CreateFunctionStmt(create) if extensions::linked(node).is_none() => {
-            let argument =
-                |name: &str| options(&create.options).find(|own| own.defname.as_deref() == Some(name))?.arg.as_ref();
+            let argument = |name: &str| {
+                options(&create.options).find(|candidate| candidate.defname.as_deref() == Some(name))?.arg.as_ref()
+            };
             if let (Some(Node::String(language)), Some(Node::List(source))) = (argument("language"), argument("as"))
                 && let (true, Some(Some(Node::String(file)))) = (language.eq_ignore_ascii_case("c"), source.first())
             {
@@ -25,8 +26,8 @@ pub(crate) fn check(node: &Node) -> Result<()> {
             Ok(())
         }
         Node::AlterFunctionStmt(alter) if alter.objtype == rupg_sql::nodes::ObjectType::OBJECT_PROCEDURE => {
-            let invalid =
-                options(&alter.actions).find(|own| !matches!(own.defname.as_deref(), Some("security" | "set")));
+            let invalid = options(&alter.actions)
+                .find(|candidate| !matches!(candidate.defname.as_deref(), Some("security" | "set")));
             invalid.map_or(Ok(()), |option| {
                 let error =
                     Error::new(SqlState::INVALID_FUNCTION_DEFINITION, "invalid attribute in procedure definition");

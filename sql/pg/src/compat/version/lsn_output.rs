@@ -13,20 +13,20 @@ use rupg_types::{Value, oid};
 /// Returns true if a call could print a `pg_lsn` or an [object's name](crate::extensions::object_names): the built-in
 /// function converts its arguments to text or JSON, like `concat` or `to_json`, and their `types` may contain one.
 pub(crate) fn applies(function: &ProcRow, types: &[u32]) -> bool {
-    let is_pseudo_type = |of: &u32| builtin::type_by_oid(*of).is_some_and(|row| row.kind == b'p');
+    let is_pseudo_type = |type_oid: &u32| builtin::type_by_oid(*type_oid).is_some_and(|row| row.kind == b'p');
     function.oid < rupg_catalog::FIRST_NORMAL_OID
         && (function.rettype == oid::CSTRING
             || matches!(function.rettype, oid::TEXT | oid::JSON | oid::JSONB)
                 && function.argtypes.iter().any(is_pseudo_type))
-        && types.iter().any(|of| may_contain(*of))
+        && types.iter().any(|type_oid| may_contain(*type_oid))
 }
 
 fn may_contain(type_oid: u32) -> bool {
-    let of = base_type(type_oid);
-    matches!(of, oid::PG_LSN | oid::PG_NDISTINCT | oid::PG_DEPENDENCIES | oid::ANYARRAY | oid::REGTYPE)
-        || crate::extensions::object_names::alias_type(of).is_some()
-        || is_row_type(of)
-        || (element(of) != 0 && may_contain(element(of)))
+    let base_oid = base_type(type_oid);
+    matches!(base_oid, oid::PG_LSN | oid::PG_NDISTINCT | oid::PG_DEPENDENCIES | oid::ANYARRAY | oid::REGTYPE)
+        || crate::extensions::object_names::alias_type(base_oid).is_some()
+        || is_row_type(base_oid)
+        || (element(base_oid) != 0 && may_contain(element(base_oid)))
 }
 
 /// Returns the type and value with each `pg_lsn` replaced by its text in the format of PostgreSQL 15.
@@ -68,29 +68,31 @@ fn is_statistics_text(type_oid: u32, bytes: &[u8]) -> bool {
 
 /// Replaces each `pg_lsn` in `value` with its text, and returns the value's new type.
 fn substitute(type_oid: u32, value: &mut Value) -> u32 {
-    let of = base_type(type_oid);
+    let base_oid = base_type(type_oid);
     match value {
-        Value::Int8(position) if of == oid::PG_LSN => {
+        Value::Int8(position) if base_oid == oid::PG_LSN => {
             *value = Value::Text(format!("{:X}/{:X}", position.cast_unsigned() >> 32, *position as u32));
             return oid::TEXT;
         }
-        Value::Bytea(bytes) if is_statistics_text(of, bytes) => {
+        Value::Bytea(bytes) if is_statistics_text(base_oid, bytes) => {
             *value = Value::Text(String::from_utf8_lossy(bytes).into_owned());
             return oid::TEXT;
         }
-        Value::Record(row) if of == oid::ANYARRAY => {
+        Value::Record(row) if base_oid == oid::ANYARRAY => {
             let of = row.types.first().copied().unwrap_or(oid::TEXT_ARRAY);
             row.values.truncate(1);
             *value = row.values.pop().unwrap_or(Value::Null);
             return substitute(of, value);
         }
         Value::Array(array) => {
-            array.values.iter_mut().flatten().for_each(|item| _ = substitute(element(of), item));
-            if base_type(element(of)) == oid::PG_LSN {
+            array.values.iter_mut().flatten().for_each(|item| _ = substitute(element(base_oid), item));
+            if base_type(element(base_oid)) == oid::PG_LSN {
                 return oid::TEXT_ARRAY;
             }
         }
-        Value::Record(row) => row.types.iter_mut().zip(&mut row.values).for_each(|(of, it)| *of = substitute(*of, it)),
+        Value::Record(row) => {
+            row.types.iter_mut().zip(&mut row.values).for_each(|(of, field)| *of = substitute(*of, field))
+        }
         _ => {}
     }
     type_oid

@@ -45,7 +45,9 @@ pub(in crate::compat) fn of(error: &Error) -> Option<Error> {
     if let Some(hint) = error.hint().and_then(|hint| replaced(hint, &HINTS)) {
         return Some(error.clone().with_hint(hint));
     }
-    if ["WITH TIES cannot be specified", "SKIP LOCKED and WITH TIES"].iter().any(|own| error.message().starts_with(own))
+    if ["WITH TIES cannot be specified", "SKIP LOCKED and WITH TIES"]
+        .iter()
+        .any(|wording| error.message().starts_with(wording))
     {
         return Some(error.clone().with_position(None));
     }

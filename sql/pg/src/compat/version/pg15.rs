@@ -160,14 +160,14 @@ fn with_call_hint(error: Error) -> Error {
 
 /// Builds the "function does not exist" error (42883) for a function added after PostgreSQL 15.
 pub fn undefined(oid: u32) -> Error {
-    let shown = match builtin::proc_by_oid(oid) {
+    let text = match builtin::proc_by_oid(oid) {
         Some(row) => {
             let arguments: Vec<_> = row.argtypes.iter().map(|oid| rupg_types::format_type(*oid)).collect();
             format!("{}({})", row.name, arguments.join(", "))
         }
         None => oid.to_string(),
     };
-    let message = format!("function {shown} does not exist");
+    let message = format!("function {text} does not exist");
     Error::new(SqlState::UNDEFINED_FUNCTION, message).with_hint(UNMATCHED_FUNCTION)
 }
 
@@ -209,18 +209,19 @@ pub(crate) fn later_cast_before(node: &Node, fails: impl Fn(&Node) -> Option<Err
                 && !matches!(cast.arg, Some(Node::A_Const(_)))
                 && let Some(name) = cast.typeName.as_mut().filter(|name| name.arrayBounds.is_empty())
                 && let Some(Some(Node::String(word))) = name.names.last_mut()
-                && let Some((_, shown)) = TARGETS.iter().find(|(known, _)| *known == &**word)
+                && let Some((_, target_name)) = TARGETS.iter().find(|(candidate, _)| *candidate == &**word)
             {
                 casts += 1;
                 if casts == trial {
-                    (*word, target) = ("circle".into(), Some(*shown));
+                    (*word, target) = ("circle".into(), Some(*target_name));
                 }
             }
         });
         let target = target?;
         let Some(error) = fails(&node) else { continue };
         let source = error.message().strip_prefix("cannot cast type ").and_then(|rest| rest.strip_suffix(" to circle"));
-        let source = TARGETS.iter().map(|(_, shown)| *shown).find(|shown| Some(*shown) == source);
+        let source =
+            TARGETS.iter().map(|(_, target_name)| *target_name).find(|target_name| Some(*target_name) == source);
         if let Some(source) = source.filter(|source| (*source == "bytea") != (target == "bytea")) {
             let message = format!("cannot cast type {source} to {target}");
             return Some(Error::new(SqlState::CANNOT_COERCE, message).with_position(error.position()));
@@ -258,9 +259,9 @@ pub(crate) fn input(oid: u32, text: &str, session: &dyn rupg_func::Session) -> R
 }
 
 /// Changes the error for an unknown name of `regclass` or its kin to 3F000 if its schema is unknown too.
-pub(crate) fn with_missing_schema(error: Error, (of, text): (u32, &str), env: &dyn rupg_analyze::Env) -> Error {
+pub(crate) fn with_missing_schema(error: Error, (type_oid, text): (u32, &str), env: &dyn rupg_analyze::Env) -> Error {
     use rupg_types::oid::{REGCLASS, REGCOLLATION, REGCONFIG, REGDICTIONARY, REGOPER, REGPROC, REGPROCEDURE};
-    let name = match of {
+    let name = match type_oid {
         REGPROCEDURE => text.split('(').next().unwrap_or(text),
         REGCLASS | REGCOLLATION | REGCONFIG | REGDICTIONARY | REGOPER | REGPROC => text,
         _ => return error,
@@ -365,14 +366,14 @@ pub(crate) fn rescaled(arguments: &[Value], rounds: bool) -> Result<Option<Value
     let (places, before) = ((*places).clamp(PLACES.0, PLACES.1), i32::from(value.dscale()));
     let ten = |places: i32| BigInt::from(10).pow(places.unsigned_abs());
     let (negative, number) = (number.is_negative(), number.abs());
-    let kept = match before - places {
+    let rounded = match before - places {
         dropped if dropped <= 0 => number * ten(dropped),
         dropped if rounds => (number * 2 + ten(dropped)) / (ten(dropped) * 2),
         dropped => number / ten(dropped),
     };
-    let kept = if places < 0 { kept * ten(places) } else { kept };
+    let rounded = if places < 0 { rounded * ten(places) } else { rounded };
     let scale = usize::try_from(places).unwrap_or(0);
-    decimal(&kept, negative, scale).map(|value| Some(Value::Numeric(value)))
+    decimal(&rounded, negative, scale).map(|value| Some(Value::Numeric(value)))
 }
 
 /// Returns the text of a numeric.
@@ -384,8 +385,8 @@ pub(crate) fn shown(value: &Numeric) -> String {
 
 /// Builds a numeric from its digits, of which `scale` are after the decimal point.
 pub(crate) fn decimal(digits: &BigInt, negative: bool, scale: usize) -> Result<Numeric> {
-    let shown = format!("{digits:0>width$}", width = scale + 1);
-    let (before, after) = shown.split_at(shown.len() - scale);
+    let text = format!("{digits:0>width$}", width = scale + 1);
+    let (before, after) = text.split_at(text.len() - scale);
     let sign = if negative && !digits.is_zero() { "-" } else { "" };
     let point = if scale == 0 { "" } else { "." };
     numeric_in(&format!("{sign}{before}{point}{after}"), -1).map_err(rupg_func::type_error)

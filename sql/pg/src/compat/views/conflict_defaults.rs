@@ -41,10 +41,11 @@ fn type_default(insert: &InsertStmt, column: &str, env: &dyn Env) -> Option<Stri
     let (name, catalog) = (insert.relation.as_deref()?, env.catalog()?);
     let parts = Vec::from_iter(name.schemaname.as_deref().into_iter().chain(name.relname.as_deref()));
     let view = catalog.relation(rupg_analyze::relation_by_names(env, &parts).ok()??)?;
-    let at = view.columns.iter().position(|known| known.name == column)?;
+    let at = view.columns.iter().position(|candidate| candidate.name == column)?;
     if view.view.is_none() || catalog.default_of(view.oid, i16::try_from(at + 1).ok()?).is_some() {
         return None;
     }
-    let default = catalog.type_by_oid(view.columns[at].ty).and_then(|known| known.domain.as_ref()?.default.clone());
+    let default =
+        catalog.type_by_oid(view.columns[at].ty).and_then(|type_row| type_row.domain.as_ref()?.default.clone());
     default.map_or_else(|| Some("NULL".to_owned()), |stored| env.deparse(&stored, view.oid).ok())
 }

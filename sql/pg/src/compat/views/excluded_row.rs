@@ -43,8 +43,9 @@ pub(crate) fn correct(insert: &mut InsertStmt, env: &dyn Env, tokens: &Tokens<'_
     let found = Some(references(insert)).filter(|found| !found.is_empty())?;
     let (name, catalog) = (insert.relation.as_deref()?, env.catalog()?);
     let parts = Vec::from_iter(name.schemaname.as_deref().into_iter().chain(name.relname.as_deref()));
-    let view =
-        catalog.relation(rupg_analyze::relation_by_names(env, &parts).ok()??).filter(|own| own.view.is_some())?;
+    let view = catalog
+        .relation(rupg_analyze::relation_by_names(env, &parts).ok()??)
+        .filter(|relation| relation.view.is_some())?;
     let schema = catalog.schema(view.namespace).map_or("public", |schema| schema.name.as_str());
     let is_column = view.columns.iter().any(|column| column.name == "excluded");
     for (location, has_star) in found.into_iter().filter(|(_, has_star)| *has_star || !is_column) {

@@ -67,7 +67,7 @@ fn edits(tokens: &Tokens<'_>, select: &SelectStmt, query: &Query, view: &Relatio
         {
             let (at, name) = (tokens.at(column.location)?, name.to_string());
             let output = query.targets.iter().position(|target| !target.junk && target.name == name);
-            let input = || Some(qualified(&table.name, &name)).filter(|own| columns.contains(own));
+            let input = || Some(qualified(&table.name, &name)).filter(|column_name| columns.contains(column_name));
             if let Some(key) = output.map(|index| (index + 1).to_string()).or_else(input) {
                 edits.replace(tokens.span(at..at + 1), format!(" {key} "));
             }

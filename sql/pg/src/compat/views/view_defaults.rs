@@ -12,12 +12,12 @@ pub(crate) fn check(query: &Query, env: &dyn Env) -> Result<()> {
     let write = query.write.as_ref().filter(|write| write.kind == WriteKind::Insert && write.views > 0);
     let (Some(write), Some(catalog)) = (write, env.catalog()) else { return Ok(()) };
     let written = query.perms.iter().filter(|perm| perm.required & INSERT != 0 && perm.relid != write.table);
-    for view in written.filter_map(|perm| catalog.relation(perm.relid)).filter(|own| own.view.is_some()) {
+    for view in written.filter_map(|perm| catalog.relation(perm.relid)).filter(|relation| relation.view.is_some()) {
         let has_default = |number: i16| catalog.default_of(view.oid, number).is_some();
         if !(1..).take(view.columns.len()).any(has_default) {
             continue;
         }
-        let targets = rupg_analyze::view_query(env, view.oid)?.map(|own| own.targets).unwrap_or_default();
+        let targets = rupg_analyze::view_query(env, view.oid)?.map(|view_query| view_query.targets).unwrap_or_default();
         for (number, (column, target)) in (1..).zip(view.columns.iter().zip(&targets)) {
             if has_default(number) && !matches!(&target.expr.kind, ExprKind::Var(var) if var.attnum > 0) {
                 let message = format!("cannot insert into column \"{}\" of view \"{}\"", column.name, view.name);

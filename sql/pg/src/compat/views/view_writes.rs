@@ -30,7 +30,7 @@ pub(crate) fn without_rules(catalog: &Catalog) -> Result<Catalog> {
     for rule in catalog.rules().filter(|rule| catalog.view_of_rule(rule.oid).is_none()) {
         let Rule { name, relation, instead, qualified, text, path, .. } = rule.clone();
         copy.create_rule(NewRule { name, relation, event: NO_EVENT, instead, qualified, text, path }, true, &[], &[])?;
-        if instead && catalog.relation(relation).is_some_and(|own| own.view.is_some()) {
+        if instead && catalog.relation(relation).is_some_and(|relation| relation.view.is_some()) {
             copy.create_trigger(NewTrigger { relation, kind: ALL_WRITES, ..NewTrigger::default() }, true, &[])?;
         }
     }

@@ -41,7 +41,7 @@ pub(crate) fn declared(node: &Node) -> Option<(&'static BaseType, Node)> {
     let [Some(Node::String(name))] = define.defnames.as_slice() else { return None };
     let mut all = ALL.iter().flat_map(|extension| extension.types);
     let is_bare = define.kind == ObjectType::OBJECT_TYPE && define.definition.is_empty();
-    let found = all.find(|known| is_bare && known.name == &**name)?;
+    let found = all.find(|candidate| is_bare && candidate.name == &**name)?;
     Some((found, parse(&format!("CREATE DOMAIN {name} AS pg_catalog.text")).ok()?.pop()?.node))
 }
 
@@ -49,18 +49,18 @@ pub(crate) fn declared(node: &Node) -> Option<(&'static BaseType, Node)> {
 /// that [`declared`] returns has run.
 pub(crate) fn install(base: &'static BaseType, catalog: &Catalog) -> Result<()> {
     let object = crate::oids::object_of(catalog.next_oid());
-    let made = catalog.types().find(|row| row.name == base.name && crate::oids::object_of(row.oid) == object);
-    let (Some(made), Some(text)) = (made, builtin::type_by_oid(oid::TEXT)) else {
+    let domain_row = catalog.types().find(|row| row.name == base.name && crate::oids::object_of(row.oid) == object);
+    let (Some(domain_row), Some(text)) = (domain_row, builtin::type_by_oid(oid::TEXT)) else {
         return Err(Error::internal(format!("the type {} was not made", base.name)));
     };
     runtime::register();
     if !base.is_text {
-        let (first, input, output) = (made.oid + SPARE_OIDS, ENUM_IN, ENUM_OUT);
+        let (first, input, output) = (domain_row.oid + SPARE_OIDS, ENUM_IN, ENUM_OUT);
         let hidden = TypeRow { name: "", namespace: 0, kind: b'e', preferred: false, input, output, ..*text };
         builtin::add_system_type(TypeRow { oid: first, array: first + 1, ..hidden });
-        builtin::add_system_type(TypeRow { oid: first + 1, array: made.array, ..hidden });
+        builtin::add_system_type(TypeRow { oid: first + 1, array: domain_row.array, ..hidden });
     }
-    INSTALLED.write().unwrap_or_else(PoisonError::into_inner).insert(made.oid, base);
+    INSTALLED.write().unwrap_or_else(PoisonError::into_inner).insert(domain_row.oid, base);
     Ok(())
 }
 
@@ -80,8 +80,8 @@ pub(crate) fn complete(all: &mut Vec<SessionType>, catalog: &Catalog) {
         all.push(modifier_input());
     }
     builtin::use_session_types(all.clone());
-    for known in all {
-        let SessionType::Domain(domain) = known else { continue };
+    for operator_row in all {
+        let SessionType::Domain(domain) = operator_row else { continue };
         for (_, stored) in &mut domain.checks {
             // Preparing the constraint should not fail, because CREATE DOMAIN has already tried it (see `check`). If it
             // does, store an empty expression, so that evaluating the constraint raises an error.
@@ -121,23 +121,25 @@ fn hiding(row: &Type) -> SessionType {
 /// comparisons such as `(a, b) < (c, d)` work only with operators of a built-in operator family.
 fn comparisons(row: &Type, base: &BaseType) -> impl Iterator<Item = SessionType> {
     let like = if base.is_text { oid::TEXT } else { oid::ANYENUM };
-    let all = builtin::operators().iter().filter(move |known| known.left == like && known.right == like);
-    all.filter(|known| own_operator(known.code).is_some()).zip(row.oid + SPARE_OIDS + 3..).map(|(known, spare)| {
-        SessionType::Operator(builtin::SessionOperator {
-            oid: if base.is_text { known.oid } else { spare },
-            name: known.name.to_owned(),
-            namespace: row.namespace,
-            kind: known.kind,
-            can_merge: known.can_merge,
-            can_hash: known.can_hash,
-            left: row.oid,
-            right: row.oid,
-            result: known.result,
-            commutator: known.commutator,
-            negator: known.negator,
-            code: known.code,
-        })
-    })
+    let all = builtin::operators().iter().filter(move |operator| operator.left == like && operator.right == like);
+    all.filter(|operator_row| own_operator(operator_row.code).is_some()).zip(row.oid + SPARE_OIDS + 3..).map(
+        |(operator_row, spare)| {
+            SessionType::Operator(builtin::SessionOperator {
+                oid: if base.is_text { operator_row.oid } else { spare },
+                name: operator_row.name.to_owned(),
+                namespace: row.namespace,
+                kind: operator_row.kind,
+                can_merge: operator_row.can_merge,
+                can_hash: operator_row.can_hash,
+                left: row.oid,
+                right: row.oid,
+                result: operator_row.result,
+                commutator: operator_row.commutator,
+                negator: operator_row.negator,
+                code: operator_row.code,
+            })
+        },
+    )
 }
 
 /// Returns a fake `typmodin` function, so that the analyser accepts the modifier in `vector(3)`. The modifier is parsed
@@ -191,8 +193,8 @@ pub(crate) fn check(statement: &Node, catalog: &Catalog) -> Result<()> {
     if installed(catalog).next().is_none() {
         return Ok(());
     }
-    let refuse = |what: &str, oid: u32| match within(oid) {
-        Some((_, base)) => Err(not_yet(&format!("{what} of type {}", base.name))),
+    let refuse = |description: &str, oid: u32| match within(oid) {
+        Some((_, base)) => Err(not_yet(&format!("{description} of type {}", base.name))),
         None => Ok(()),
     };
     match statement {

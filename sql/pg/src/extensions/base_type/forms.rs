@@ -18,15 +18,15 @@ pub(super) type Change<'a> = &'a dyn Fn(&BaseType, &str) -> Result<Option<Value>
 
 /// Applies `change` to each value of an extension-defined type inside `value`, including array elements and row fields.
 /// A row also records its fields' types, and each of those is replaced with `field(type)`.
-pub(super) fn change_each(of: u32, value: &mut Value, change: Change<'_>, field: fn(u32) -> u32) -> Result<()> {
+pub(super) fn change_each(type_oid: u32, value: &mut Value, change: Change<'_>, field: fn(u32) -> u32) -> Result<()> {
     match value {
         Value::Text(text) => {
-            if let Some(new) = below(of).map(|(_, base)| change(base, text)).transpose()?.flatten() {
+            if let Some(new) = below(type_oid).map(|(_, base)| change(base, text)).transpose()?.flatten() {
                 *value = new;
             }
         }
         Value::Array(array) => {
-            let of = element(of).unwrap_or_default();
+            let of = element(type_oid).unwrap_or_default();
             array.values.iter_mut().flatten().try_for_each(|value| change_each(of, value, change, field))?;
         }
         Value::Record(record) => {
@@ -41,49 +41,50 @@ pub(super) fn change_each(of: u32, value: &mut Value, change: Change<'_>, field:
 }
 
 /// Checks a value, or an array of values, against a type modifier.
-pub(crate) fn fit(of: u32, mut value: Value, type_mod: i32) -> Result<Value> {
+pub(crate) fn fit(type_oid: u32, mut value: Value, type_mod: i32) -> Result<Value> {
     let check = |base: &BaseType, text: &str| match &base.modifier {
         Some(modifier) if type_mod >= 0 => (modifier.fit)(text, type_mod).map(|()| None),
         _ => Ok(None),
     };
-    change_each(of, &mut value, &check, |of| of)?;
+    change_each(type_oid, &mut value, &check, |of| of)?;
     Ok(value)
 }
 
 /// Parses the text form of a value of any type. Values of extension-defined types, also inside arrays and rows, are
 /// parsed by the extension's own input function, and the names of objects by [`object_names`].
-pub(crate) fn input(of: u32, text: &str, type_mod: i32, session: &dyn Session) -> Result<Value> {
-    let has_inner_names = object_names::occur_in_type(of, session.catalog()) && object_names::alias_type(of).is_none();
-    if !has_inner_names && !needs_own_input(of, session) {
-        crate::parse::number_syntax::check_input(of, text, session)?;
-        let parsed = rupg_func::input(of, text, type_mod, session);
-        let value = object_names::input(of, text, parsed, session)?;
-        return crate::parse::input_values::checked(of, text, value);
+pub(crate) fn input(type_oid: u32, text: &str, type_mod: i32, session: &dyn Session) -> Result<Value> {
+    let has_inner_names =
+        object_names::occur_in_type(type_oid, session.catalog()) && object_names::alias_type(type_oid).is_none();
+    if !has_inner_names && !needs_own_input(type_oid, session) {
+        crate::parse::number_syntax::check_input(type_oid, text, session)?;
+        let parsed = rupg_func::input(type_oid, text, type_mod, session);
+        let value = object_names::input(type_oid, text, parsed, session)?;
+        return crate::parse::input_values::checked(type_oid, text, value);
     }
-    let (of, type_mod) = rupg_analyze::types::base_typmod(of, type_mod);
-    if let Some((_, base)) = below(of) {
-        return fit(of, Value::Text((base.input)(text)?), type_mod);
+    let (base_oid, type_mod) = rupg_analyze::types::base_typmod(type_oid, type_mod);
+    if let Some((_, base)) = below(base_oid) {
+        return fit(base_oid, Value::Text((base.input)(text)?), type_mod);
     }
-    if let Some(element) = element(of) {
+    if let Some(element) = element(base_oid) {
         let texts = rupg_types::array_in(text, b',', true, |item| Ok(item.to_owned()))?;
         return array_of(texts, |item| input(element, &item, type_mod, session));
     }
-    let types: Vec<u32> = fields(of, session).map(|field| field.ty).collect();
+    let types: Vec<u32> = fields(base_oid, session).map(|field| field.ty).collect();
     let texts = split_row(text).filter(|texts| texts.len() == types.len()).ok_or_else(|| {
         Error::new(SqlState::INVALID_TEXT_REPRESENTATION, format!("malformed record literal: \"{text}\""))
     })?;
-    let values = fields(of, session)
+    let values = fields(base_oid, session)
         .zip(texts)
         .map(|(field, text)| text.map_or(Ok(Value::Null), |text| input(field.ty, &text, field.typmod, session)));
     Ok(Value::Record(Box::new(Record::new(types, values.collect::<Result<_>>()?))))
 }
 
 /// Returns true if the type is, or contains, an extension-defined type other than a text-like one such as `citext`.
-fn needs_own_input(of: u32, session: &dyn Session) -> bool {
-    of >= FIRST_NORMAL_OID
-        && (is_distinct(of)
-            || element(of).is_some_and(|element| needs_own_input(element, session))
-            || fields(of, session).any(|field| needs_own_input(field.ty, session)))
+fn needs_own_input(type_oid: u32, session: &dyn Session) -> bool {
+    type_oid >= FIRST_NORMAL_OID
+        && (is_distinct(type_oid)
+            || element(type_oid).is_some_and(|element| needs_own_input(element, session))
+            || fields(type_oid, session).any(|field| needs_own_input(field.ty, session)))
 }
 
 fn array_of<T>(array: Array<T>, read: impl Fn(T) -> Result<Value>) -> Result<Value> {
@@ -92,16 +93,16 @@ fn array_of<T>(array: Array<T>, read: impl Fn(T) -> Result<Value>) -> Result<Val
 }
 
 /// Decodes the binary format of an extension-defined type or its array type. `None` for any other type.
-pub(crate) fn receive(of: u32, type_mod: i32, bytes: &[u8]) -> Option<Result<Value>> {
-    let (_, base) = within(of)?;
+pub(crate) fn receive(type_oid: u32, type_mod: i32, bytes: &[u8]) -> Option<Result<Value>> {
+    let (_, base) = within(type_oid)?;
     let one = |bytes: &[u8]| whole(bytes, |bytes| (base.receive)(bytes).map(Value::Text));
-    let value = match element(of) {
+    let value = match element(type_oid) {
         None => one(bytes),
         Some(element) => {
             whole(bytes, |bytes| array_of(rupg_types::array_recv(bytes, element, |item| Ok(item.rest()))?, one))
         }
     };
-    Some(value.and_then(|value| fit(of, value, type_mod)))
+    Some(value.and_then(|value| fit(type_oid, value, type_mod)))
 }
 
 /// Decodes one value from `bytes` with `read`. Fails with 22P03 if any bytes are left over.
@@ -116,11 +117,11 @@ fn whole(bytes: &[u8], read: impl FnOnce(&mut Recv<'_>) -> Result<Value>) -> Res
 
 /// Replaces each nested value of an extension-defined type with its binary format, which the rupg library then sends
 /// unchanged.
-pub(crate) fn sendable(of: u32, value: &Value) -> Result<Cow<'_, Value>> {
-    if of < FIRST_NORMAL_OID && !matches!(of, oid::RECORD | oid::RECORD_ARRAY) {
+pub(crate) fn sendable(type_oid: u32, value: &Value) -> Result<Cow<'_, Value>> {
+    if type_oid < FIRST_NORMAL_OID && !matches!(type_oid, oid::RECORD | oid::RECORD_ARRAY) {
         return Ok(Cow::Borrowed(value));
     }
     let mut value = value.clone();
-    change_each(of, &mut value, &|base, text| Ok(Some(Value::Bytea((base.send)(text)?))), |of| of)?;
+    change_each(type_oid, &mut value, &|base, text| Ok(Some(Value::Bytea((base.send)(text)?))), |of| of)?;
     Ok(Cow::Owned(value))
 }

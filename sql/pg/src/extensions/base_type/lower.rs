@@ -49,10 +49,12 @@ fn check_assignments(query: &Query, catalog: &Catalog) -> Result<()> {
     let update = write.on_conflict.iter().filter_map(|conflict| conflict.update.as_deref());
     let when = write.merge.iter().flat_map(|merge| &merge.clauses).map(|clause| &*clause.query);
     for part in [query].into_iter().chain(update).chain(when) {
-        for (target, column) in part.targets.iter().zip(&table.columns).filter(|(own, _)| is_distinct(own.expr.ty)) {
+        for (target, column) in
+            part.targets.iter().zip(&table.columns).filter(|(target, _)| is_distinct(target.expr.ty))
+        {
             let listed = match &target.expr.strip_implicit().kind {
                 ExprKind::Var(var) => {
-                    part.relations.get(var.relation).and_then(|own| own.values.as_ref()).zip(Some(var.attnum))
+                    part.relations.get(var.relation).and_then(|relation| relation.values.as_ref()).zip(Some(var.attnum))
                 }
                 _ => None,
             };
@@ -75,7 +77,7 @@ fn check_assignments(query: &Query, catalog: &Catalog) -> Result<()> {
 
 /// Returns whether the type `from` has an assignment cast to `to`, which is an extension's type or an array of one.
 fn is_assignable(from: u32, to: u32) -> bool {
-    let base = |of: u32| within(of).map(|(base, _)| (base, element(of).is_some()));
+    let base = |type_oid: u32| within(type_oid).map(|(base, _)| (base, element(type_oid).is_some()));
     let is_vector = within(to).is_some_and(|(base, _)| crate::extensions::vector::converts(base, base));
     from == oid::UNKNOWN
         || base(from) == base(to)
@@ -103,7 +105,9 @@ pub(super) fn expression(expr: &mut Expr, catalog: &Catalog) -> Result<()> {
 
 fn cast(expr: &mut Expr, pass: &Pass<'_>) -> Result<()> {
     let (to, type_mod) = (expr.ty, expr.typmod);
-    let is_string = |of: u32| of == oid::UNKNOWN || (types::category(of) == types::STRING && !is_distinct(of));
+    let is_string = |type_oid: u32| {
+        type_oid == oid::UNKNOWN || (types::category(type_oid) == types::STRING && !is_distinct(type_oid))
+    };
     let is_modified = type_mod >= 0 && is_distinct(to);
     // The analyser accepts a modifier for every type, once one extension type takes it.
     let is_written = matches!(
@@ -134,7 +138,7 @@ fn cast(expr: &mut Expr, pass: &Pass<'_>) -> Result<()> {
 
 fn key(expr: Expr) -> Expr {
     let gives = match runtime::key_type(expr.ty) {
-        gives if gives != expr.ty => gives,
+        result_type if result_type != expr.ty => result_type,
         _ if element(expr.ty).is_some() => oid::RECORD_ARRAY,
         _ => oid::RECORD,
     };
@@ -166,13 +170,13 @@ struct Pass<'a> {
 
 impl Pass<'_> {
     /// Returns true if values of the type may contain values of an extension-defined type.
-    fn contains(&self, of: u32) -> bool {
-        if of < FIRST_NORMAL_OID {
-            return matches!(of, oid::RECORD | oid::RECORD_ARRAY);
+    fn contains(&self, type_oid: u32) -> bool {
+        if type_oid < FIRST_NORMAL_OID {
+            return matches!(type_oid, oid::RECORD | oid::RECORD_ARRAY);
         }
-        let fields = types::row(types::base(of)).and_then(|row| self.catalog.relation(row.relid));
-        below(of).is_some()
-            || element(of).is_some_and(|element| self.contains(element))
+        let fields = types::row(types::base(type_oid)).and_then(|row| self.catalog.relation(row.relid));
+        below(type_oid).is_some()
+            || element(type_oid).is_some_and(|element| self.contains(element))
             || fields.is_some_and(|fields| fields.columns.iter().any(|column| self.contains(column.ty)))
     }
 
@@ -231,18 +235,18 @@ impl Pass<'_> {
             *function = if operator.starts_with('!') { DIFFERS_FOLDED } else { MATCHES_FOLDED };
             for argument in args {
                 retype::convert(argument, citext);
-                let gives = runtime::key_type(argument.ty);
-                replace(argument, |argument| Function::FoldWide.call(vec![argument], gives));
+                let result_type = runtime::key_type(argument.ty);
+                replace(argument, |argument| Function::FoldWide.call(vec![argument], result_type));
             }
         } else if makes_json(name) {
             for argument in args.iter_mut().filter(|argument| self.needs_key(argument)) {
-                let gives = runtime::json_type(argument.ty);
-                replace(argument, |argument| Function::Json.call(vec![argument], gives));
+                let result_type = runtime::json_type(argument.ty);
+                replace(argument, |argument| Function::Json.call(vec![argument], result_type));
             }
         } else if (matches!(name, "min" | "max") || name.starts_with("enum_")) && self.contains(first) {
-            let what = format!("function {name}({})", types::name(first));
-            let missing = || Error::new(SqlState::UNDEFINED_FUNCTION, format!("{what} does not exist"));
-            return Err(if below(first).is_some() { missing() } else { not_yet(&what) });
+            let description = format!("function {name}({})", types::name(first));
+            let missing = || Error::new(SqlState::UNDEFINED_FUNCTION, format!("{description} does not exist"));
+            return Err(if below(first).is_some() { missing() } else { not_yet(&description) });
         }
         Ok(())
     }

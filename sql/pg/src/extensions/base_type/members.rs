@@ -92,9 +92,9 @@ pub struct TypeCast {
 /// Returns whether a function with this name may implement an operator or a cast of an extension's type.
 pub fn is_member_function(name: &str) -> bool {
     let ending = name.rsplit('_').next();
-    COMPARISONS.iter().any(|(_, own)| Some(*own) == ending)
-        || MATCHES.iter().any(|(_, own)| *own == name)
-        || CASTS.iter().any(|(.., own)| *own == name)
+    COMPARISONS.iter().any(|(_, candidate)| Some(*candidate) == ending)
+        || MATCHES.iter().any(|(_, candidate)| *candidate == name)
+        || CASTS.iter().any(|(.., candidate)| *candidate == name)
 }
 
 fn installed(catalog: &Catalog) -> impl Iterator<Item = &Type> {
@@ -102,7 +102,10 @@ fn installed(catalog: &Catalog) -> impl Iterator<Item = &Type> {
 }
 
 fn function(catalog: &Catalog, name: &str, leading: &[u32]) -> Option<u32> {
-    catalog.functions().find(|own| own.name == name && own.argtypes.starts_with(leading)).map(|own| own.oid)
+    catalog
+        .functions()
+        .find(|function| function.name == name && function.argtypes.starts_with(leading))
+        .map(|function| function.oid)
 }
 
 /// Returns the operators of the extension-defined types in `catalog`. An extension from release 0.1.0 lacks their
@@ -116,27 +119,31 @@ pub(crate) fn operators(catalog: &Catalog) -> Vec<TypeOperator> {
             _ => COMPARISONS.len(),
         };
         let compared = COMPARISONS[..count].iter().map(|(name, end)| (*name, format!("{}_{end}", of.name), of.oid));
-        let mut own = Vec::from_iter(compared);
+        let mut operators = Vec::from_iter(compared);
         if of.name == "citext" {
             for (names, right) in
                 [(&PATTERN_COMPARISONS[..], of.oid), (&MATCHES[..], of.oid), (&MATCHES[..], oid::TEXT)]
             {
-                own.extend(names.iter().map(|(name, function)| (*name, (*function).to_owned(), right)));
+                operators.extend(names.iter().map(|(name, function)| (*name, (*function).to_owned(), right)));
             }
         }
-        let own = Vec::from_iter((of.oid + FIRST_OPERATOR..).zip(own).filter_map(|(oid, (name, function, right))| {
-            let like = builtin::operators_named(name).find(|row| (row.left, row.right) == (oid::TEXT, oid::TEXT))?;
-            Some((oid, like, function, right))
-        }));
-        all.extend(own.iter().map(|(oid, like, name, right)| {
-            let partner = |wanted: u32| own.iter().find(|other| (other.1.oid, other.3) == (wanted, *right));
+        let operators =
+            Vec::from_iter((of.oid + FIRST_OPERATOR..).zip(operators).filter_map(|(oid, (name, function, right))| {
+                let like =
+                    builtin::operators_named(name).find(|row| (row.left, row.right) == (oid::TEXT, oid::TEXT))?;
+                Some((oid, like, function, right))
+            }));
+        all.extend(operators.iter().map(|(oid, like, name, right)| {
+            let partner =
+                |partner_oid: u32| operators.iter().find(|other| (other.1.oid, other.3) == (partner_oid, *right));
             TypeOperator {
                 oid: *oid,
                 like: like.oid,
                 namespace: of.namespace,
                 operands: [of.oid, *right],
                 function: function(catalog, name, &[of.oid, *right]).unwrap_or(like.code),
-                partners: [like.commutator, like.negator].map(|wanted| partner(wanted).map_or(0, |other| other.0)),
+                partners: [like.commutator, like.negator]
+                    .map(|partner_oid| partner(partner_oid).map_or(0, |other| other.0)),
             }
         }));
     }
@@ -146,13 +153,14 @@ pub(crate) fn operators(catalog: &Catalog) -> Vec<TypeOperator> {
 /// Returns the casts of the extension-defined types in `catalog`. One whose function an extension from release 0.1.0
 /// lacks is listed as a conversion through text.
 pub(crate) fn casts(catalog: &Catalog) -> Vec<TypeCast> {
-    let own = |name: &str| installed(catalog).find(|row| row.name == name).map(|row| row.oid);
-    let any = |name: &str| own(name).or_else(|| builtin::type_by_name(PG_CATALOG, name).map(|row| row.oid));
+    let function_oid = |name: &str| installed(catalog).find(|row| row.name == name).map(|row| row.oid);
+    let any = |name: &str| function_oid(name).or_else(|| builtin::type_by_name(PG_CATALOG, name).map(|row| row.oid));
     let cast = |(number, (source, target, context, name)): (u32, (&str, &str, u8, &str))| {
-        let (oid, source, target) = (own(source).or_else(|| own(target))? + number, any(source)?, any(target)?);
+        let (oid, source, target) =
+            (function_oid(source).or_else(|| function_oid(target))? + number, any(source)?, any(target)?);
         let mut candidates =
-            catalog.functions().filter(|own| own.name == name && own.argtypes.first() == Some(&source));
-        let found = candidates.find(|own| own.argtypes.len() != 2).map(|own| own.oid);
+            catalog.functions().filter(|function| function.name == name && function.argtypes.first() == Some(&source));
+        let found = candidates.find(|candidate| candidate.argtypes.len() != 2).map(|candidate| candidate.oid);
         let method = if name.is_empty() { b'b' } else { found.map_or(b'i', |_| b'f') };
         Some(TypeCast { oids: [oid, source, target, found.unwrap_or(0)], letters: [context, method] })
     };

@@ -118,7 +118,7 @@ pub(crate) fn installed(catalog: &Catalog) -> impl Iterator<Item = &'static Base
 
 /// Returns true if the catalog has a case-insensitive text type.
 pub(crate) fn has_text(catalog: &Catalog) -> bool {
-    installed(catalog).any(|known| known.is_text)
+    installed(catalog).any(|base_type| base_type.is_text)
 }
 
 /// Corrects an analysed query in which the rupg library chose the type `text` where PostgreSQL would choose `citext`.
@@ -156,7 +156,7 @@ pub(crate) fn keyed(expr: &Expr) -> Option<&Expr> {
 
 /// Returns true for the functions that implement GREATEST and LEAST for extension-defined types.
 pub(crate) fn is_extreme(function: u32) -> bool {
-    [runtime::Function::Greatest, runtime::Function::Least].iter().any(|own| own.oid() == function)
+    [runtime::Function::Greatest, runtime::Function::Least].iter().any(|candidate| candidate.oid() == function)
 }
 
 /// If `expr` is a lowered cast from or to an extension-defined type, returns the value that it converts.

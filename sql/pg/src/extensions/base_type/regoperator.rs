@@ -16,7 +16,7 @@ use super::{
 use crate::oids::object_of;
 
 /// Corrects `parsed`, the rupg library's result for the input `text` of the type `of`: `regoperator` or `regoper`.
-pub(crate) fn input(of: u32, text: &str, parsed: Result<Value>, session: &dyn Session) -> Result<Value> {
+pub(crate) fn input(type_oid: u32, text: &str, parsed: Result<Value>, session: &dyn Session) -> Result<Value> {
     let Some(catalog) = session.catalog().filter(|catalog| installed(catalog).next().is_some()) else { return parsed };
     let is_final = match &parsed {
         Ok(found) => found.as_oid().is_some_and(|found| catalog.operator(found).is_some()),
@@ -24,7 +24,7 @@ pub(crate) fn input(of: u32, text: &str, parsed: Result<Value>, session: &dyn Se
     };
     let (name, operands) = match signature(text, session) {
         _ if is_final => return parsed,
-        _ if of == oid::REGOPER => (text, None),
+        _ if type_oid == oid::REGOPER => (text, None),
         Some((name, operands)) if operands.iter().any(|of| exactly(*of).is_some()) => (name, Some(operands)),
         _ => return parsed,
     };
@@ -35,11 +35,11 @@ pub(crate) fn input(of: u32, text: &str, parsed: Result<Value>, session: &dyn Se
         _ => return parsed,
     };
     let mut found = members::operators(catalog);
-    found.retain(|own| {
-        let (own_schema, own_name) = member_name(own, catalog);
+    found.retain(|operator| {
+        let (own_schema, own_name) = member_name(operator, catalog);
         own_name == name
             && schemas.iter().any(|schema| schema == own_schema)
-            && operands.is_none_or(|operands| operands == own.operands)
+            && operands.is_none_or(|operands| operands == operator.operands)
     });
     match &found[..] {
         [only] => Ok(Value::Oid(only.oid)),
@@ -50,22 +50,22 @@ pub(crate) fn input(of: u32, text: &str, parsed: Result<Value>, session: &dyn Se
 }
 
 /// Returns the text form of a value of the type `of`, or `None` if that of the rupg library is right.
-pub(crate) fn output(of: u32, operator: u32, session: &dyn Session) -> Option<String> {
+pub(crate) fn output(type_oid: u32, operator: u32, session: &dyn Session) -> Option<String> {
     let catalog = session.catalog().filter(|_| object_of(operator).is_some())?;
-    let text = |of: u32, object: u32| rupg_func::to_text(of, &Value::Oid(object), session).ok();
+    let text = |type_oid: u32, object: u32| rupg_func::to_text(type_oid, &Value::Oid(object), session).ok();
     let (name, operands) = match catalog.operator(operator) {
-        Some(_) if of == oid::REGOPER => return None,
-        Some(row) => (text(of, operator)?.rsplit_once('(')?.0.to_owned(), [row.left, row.right]),
+        Some(_) if type_oid == oid::REGOPER => return None,
+        Some(row) => (text(type_oid, operator)?.rsplit_once('(')?.0.to_owned(), [row.left, row.right]),
         None => {
-            let own = members::operators(catalog).into_iter().find(|own| own.oid == operator)?;
-            let (schema, name) = member_name(&own, catalog);
+            let member = members::operators(catalog).into_iter().find(|member| member.oid == operator)?;
+            let (schema, name) = member_name(&member, catalog);
             let qualified = format!("{}.{name}", quote_identifier(schema));
             // Without its operands, the name alone would also mean the operator of `text`.
-            if of == oid::REGOPER {
+            if type_oid == oid::REGOPER {
                 return Some(qualified);
             }
             let is_visible = session.schemas().iter().any(|searched| searched == schema);
-            (if is_visible { name.to_owned() } else { qualified }, own.operands)
+            (if is_visible { name.to_owned() } else { qualified }, member.operands)
         }
     };
     let [left, right] = operands.map(|of| if of == 0 { Some("NONE".to_owned()) } else { text(oid::REGTYPE, of) });

@@ -70,12 +70,12 @@ fn remove_marks(expr: &mut Expr) {
 }
 
 /// Returns the oid of `citext` if `of` is that type, an array of it, or a domain over either.
-fn text_type(of: u32) -> Option<u32> {
-    within(of).filter(|(_, base)| base.is_text).map(|(oid, _)| oid)
+fn text_type(type_oid: u32) -> Option<u32> {
+    within(type_oid).filter(|(_, base)| base.is_text).map(|(oid, _)| oid)
 }
 
-fn is_plain(of: u32) -> bool {
-    matches!(of, TEXT | TEXT_ARRAY)
+fn is_plain(type_oid: u32) -> bool {
+    matches!(type_oid, TEXT | TEXT_ARRAY)
 }
 
 /// Returns `citext[]` if `like` is an array type, and otherwise `citext`.
@@ -145,21 +145,23 @@ impl Pass<'_> {
     fn query(&mut self, query: &mut Query) {
         self.levels.push(Vec::new());
         for relation in &mut query.relations {
-            let mut given = Vec::new();
+            let mut member_targets = Vec::new();
             if let Some(inner) = &mut relation.subquery {
                 self.query(inner);
-                given = inner.targets.iter().map(|target| text_type(target.expr.ty)).collect();
+                member_targets = inner.targets.iter().map(|target| text_type(target.expr.ty)).collect();
             } else if let Some(rows) = &mut relation.values {
                 rows.iter_mut().flatten().for_each(|value| self.expr(value));
                 let column = |at| self.unify(rows.iter_mut().filter_map(|row| row.get_mut(at)).collect());
-                given = (0..relation.columns.len()).map(column).collect();
+                member_targets = (0..relation.columns.len()).map(column).collect();
             } else if let Some(function) = &mut relation.function {
                 for (call, width) in &mut function.calls {
                     self.expr(call);
-                    given.extend(std::iter::repeat_n(unmark(call), *width));
+                    member_targets.extend(std::iter::repeat_n(unmark(call), *width));
                 }
             }
-            for (column, citext) in relation.columns.iter_mut().zip(given).filter(|(column, _)| is_plain(column.ty)) {
+            for (column, citext) in
+                relation.columns.iter_mut().zip(member_targets).filter(|(column, _)| is_plain(column.ty))
+            {
                 column.ty = citext.map_or(column.ty, |citext| shaped(column.ty, citext));
             }
             if let Some(level) = self.levels.last_mut() {
@@ -213,8 +215,8 @@ impl Pass<'_> {
             part.each_leaf(&mut |at| members.extend(&relations[at].subquery));
         }
         for (at, (of, _)) in op.columns.iter_mut().enumerate().filter(|(_, (of, _))| is_plain(*of)) {
-            let given = members.iter().filter_map(|member| member.targets.get(at));
-            let typed = given.map(|target| target.expr.strip_implicit()).filter(|expr| !self.is_untyped(expr));
+            let member_targets = members.iter().filter_map(|member| member.targets.get(at));
+            let typed = member_targets.map(|target| target.expr.strip_implicit()).filter(|expr| !self.is_untyped(expr));
             if let Some([citext, ..]) = typed.map(|expr| text_type(expr.ty)).collect::<Option<Vec<_>>>().as_deref() {
                 *of = shaped(*of, *citext);
             }
@@ -223,7 +225,9 @@ impl Pass<'_> {
 
     /// Returns true for a literal or parameter without an explicit type, to which the analyser gave `text` by default.
     fn is_untyped(&self, expr: &Expr) -> bool {
-        let is_open = |number: usize, types: &[u32]| types.get(number - 1).is_none_or(|of| matches!(*of, 0 | UNKNOWN));
+        let is_open = |number: usize, types: &[u32]| {
+            types.get(number - 1).is_none_or(|type_oid| matches!(*type_oid, 0 | UNKNOWN))
+        };
         match expr.kind {
             ExprKind::Const(_) => is_plain(expr.ty),
             ExprKind::Param(number) => {
@@ -360,7 +364,7 @@ impl Pass<'_> {
             taken.for_each(|(argument, _)| convert(argument, citext));
             return text_type(overload.rettype);
         }
-        if row.argtypes.iter().all(|of| *of == ANY) {
+        if row.argtypes.iter().all(|type_oid| *type_oid == ANY) {
             unmark_all(args);
         }
         // Skip the direct arguments of an ordered-set aggregate, which are declared first and are not in `args`.

@@ -70,9 +70,9 @@ impl Function {
     }
 
     /// Builds a call of this function with the result type `gives`.
-    pub(super) fn call(self, args: Vec<Expr>, gives: u32) -> Expr {
+    pub(super) fn call(self, args: Vec<Expr>, result_type: u32) -> Expr {
         let call = Func { oid: self.oid(), args, form: FuncForm::Call, variadic: false, retset: false };
-        Expr::new(ExprKind::Func(call), gives)
+        Expr::new(ExprKind::Func(call), result_type)
     }
 }
 
@@ -98,8 +98,8 @@ fn value_at(arguments: &[Value], at: usize) -> Value {
 
 /// Returns the type by which values of the type `of` are sorted: `text` for an extension-defined type, `text[]` for an
 /// array of one, and otherwise `of` itself.
-pub(super) fn key_type(of: u32) -> u32 {
-    within(of).map_or(of, |_| if element(of).is_some() { oid::TEXT_ARRAY } else { oid::TEXT })
+pub(super) fn key_type(type_oid: u32) -> u32 {
+    within(type_oid).map_or(type_oid, |_| if element(type_oid).is_some() { oid::TEXT_ARRAY } else { oid::TEXT })
 }
 
 fn key(call: &Call<'_>, arguments: &[Value], at: usize) -> Result<Value> {
@@ -132,9 +132,9 @@ fn cast(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 /// Returns the type that a value of type `of` has after [`Function::Json`]. An extension type with a cast to `json`
 /// becomes `json`, and an array of it `json[]`. Other types are unchanged.
-pub(super) fn json_type(of: u32) -> u32 {
-    let cast = within(of).and_then(|(base, _)| declared_cast(base, oid::JSON));
-    cast.map_or(of, |_| if element(of).is_some() { oid::JSON_ARRAY } else { oid::JSON })
+pub(super) fn json_type(type_oid: u32) -> u32 {
+    let cast = within(type_oid).and_then(|(base, _)| declared_cast(base, oid::JSON));
+    cast.map_or(type_oid, |_| if element(type_oid).is_some() { oid::JSON_ARRAY } else { oid::JSON })
 }
 
 fn json(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
@@ -142,19 +142,22 @@ fn json(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 /// Applies the casts of extensions' types to `json` within a value of the type `of`. Returns the new type and value.
-pub(crate) fn with_json_casts(of: u32, mut value: Value) -> Result<(u32, Value)> {
+pub(crate) fn with_json_casts(type_oid: u32, mut value: Value) -> Result<(u32, Value)> {
     let cast = |base: &BaseType, text: &str| {
         base.casts_to.iter().find(|(to, _)| *to == oid::JSON).map(|(_, cast)| cast(&Value::text(text))).transpose()
     };
-    forms::change_each(of, &mut value, &cast, json_type)?;
-    Ok((json_type(of), value))
+    forms::change_each(type_oid, &mut value, &cast, json_type)?;
+    Ok((json_type(type_oid), value))
 }
 
 fn fold_wide(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let mut value = value_at(arguments, 0);
     let fold = |base: &BaseType, text: &str| {
         let lower = (base.sort_key)(text)?;
-        let letters = text.chars().zip(lower.chars()).map(|(own, lower)| if own.is_ascii() { own } else { lower });
+        let letters = text
+            .chars()
+            .zip(lower.chars())
+            .map(|(character, lower)| if character.is_ascii() { character } else { lower });
         Ok(Some(Value::Text(letters.collect())))
     };
     forms::change_each(type_at(call, 0), &mut value, &fold, key_type)?;
@@ -166,11 +169,11 @@ fn null_if(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     Ok(if is_equal { Value::Null } else { value_at(arguments, 0) })
 }
 
-fn extreme(call: &Call<'_>, arguments: &[Value], wanted: Ordering) -> Result<Value> {
+fn extreme(call: &Call<'_>, arguments: &[Value], ordering: Ordering) -> Result<Value> {
     let mut places = (0..arguments.len()).filter(|at| !arguments[*at].is_null());
     let Some(mut best) = places.next() else { return Ok(Value::Null) };
     for at in places {
-        if order(call, arguments, (at, best))? == wanted {
+        if order(call, arguments, (at, best))? == ordering {
             best = at;
         }
     }

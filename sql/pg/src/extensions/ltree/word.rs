@@ -32,14 +32,14 @@ impl Word<'_> {
         fn parts(text: &str) -> impl Iterator<Item = &str> {
             text.split('_').filter(|part| !part.is_empty())
         }
-        let is_like = |wanted: &str, found: &str| {
+        let is_like = |candidate: &str, found: &str| {
             let fold = |letter: char| if self.ignores_case { fold_letter(letter) } else { letter };
             let mut found = found.chars().map(fold);
-            wanted.chars().all(|letter| found.next() == Some(fold(letter)))
+            candidate.chars().all(|letter| found.next() == Some(fold(letter)))
                 && (self.is_prefix || found.next().is_none())
         };
         match self.by_parts {
-            true => parts(self.text).all(|wanted| parts(label).any(|found| is_like(wanted, found))),
+            true => parts(self.text).all(|part| parts(label).any(|found| is_like(part, found))),
             false => is_like(self.text, label),
         }
     }

@@ -19,16 +19,21 @@ fn checksum(data: &[u8]) -> [u8; 3] {
 }
 
 /// Returns the validated keys or values of armor headers. `what` is "key" or "value".
-fn header_parts<'a>(parts: Option<&'a Value>, what: &str) -> Result<Vec<&'a str>> {
+fn header_parts<'a>(parts: Option<&'a Value>, description: &str) -> Result<Vec<&'a str>> {
     let Some(Value::Array(parts)) = parts else { return Ok(Vec::new()) };
     if parts.dims.len() > 1 {
         return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, "wrong number of array subscripts"));
     }
     let checked = |part: &'a Option<Value>| match part.as_ref().and_then(Value::as_str) {
-        None => Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, format!("null value not allowed for header {what}"))),
-        Some(part) if !part.is_ascii() => Err(invalid(format!("header {what} must not contain non-ASCII characters"))),
-        Some(part) if what == "key" && part.contains(": ") => Err(invalid("header key must not contain \": \"")),
-        Some(part) if part.contains('\n') => Err(invalid(format!("header {what} must not contain newlines"))),
+        None => Err(Error::new(
+            SqlState::NULL_VALUE_NOT_ALLOWED,
+            format!("null value not allowed for header {description}"),
+        )),
+        Some(part) if !part.is_ascii() => {
+            Err(invalid(format!("header {description} must not contain non-ASCII characters")))
+        }
+        Some(part) if description == "key" && part.contains(": ") => Err(invalid("header key must not contain \": \"")),
+        Some(part) if part.contains('\n') => Err(invalid(format!("header {description} must not contain newlines"))),
         Some(part) => Ok(part),
     };
     parts.values.iter().map(checked).collect()

@@ -119,7 +119,7 @@ impl Cipher {
 
 /// Splits `algorithm[-mode][/pad:padding]` into the name in lower case, and whether PKCS padding applies.
 fn parse_type(written: &str) -> Result<(String, bool)> {
-    let refused = |why: &str| invalid(format!("Cannot use \"{written}\": {why}"));
+    let refused = |reason: &str| invalid(format!("Cannot use \"{written}\": {reason}"));
     let (mut parts, mut is_padded) = (written.split('/'), true);
     let name = parts.next().unwrap_or_default().to_ascii_lowercase();
     for option in parts.filter(|option| !option.is_empty()) {

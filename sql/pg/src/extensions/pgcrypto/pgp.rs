@@ -80,9 +80,9 @@ impl Options {
         let illegal = || failure("Illegal argument to function");
         for option in list.to_ascii_lowercase().split_terminator(',') {
             let (name, value) = option.split_once('=').ok_or_else(illegal)?;
-            let named = |all: &[(&str, u8)], what: &str| {
-                let found = all.iter().find(|(known, _)| *known == value.trim()).map(|(_, number)| *number);
-                found.ok_or_else(|| failure(format!("Unsupported {what} algorithm")))
+            let named = |all: &[(&str, u8)], description: &str| {
+                let found = all.iter().find(|(candidate, _)| *candidate == value.trim()).map(|(_, number)| *number);
+                found.ok_or_else(|| failure(format!("Unsupported {description} algorithm")))
             };
             match (name.trim(), value.trim().parse::<usize>().unwrap_or(0)) {
                 ("cipher-algo", _) => options.cipher = named(&CIPHERS, "cipher")?,
@@ -251,9 +251,9 @@ pub(super) fn encrypt(call: &Call<'_>, arguments: &[Value], is_text: bool) -> Re
     let mut head = vec![4, key_cipher, options.s2k_mode, options.s2k_digest];
     head.extend(random(call, if options.s2k_mode == 0 { 0 } else { 8 }));
     if options.s2k_mode == 3 {
-        let asked = options.s2k_count.and_then(|count| (0..=u8::MAX).find(|code| hashed_bytes(*code) >= count));
+        let count_code = options.s2k_count.and_then(|count| (0..=u8::MAX).find(|code| hashed_bytes(*code) >= count));
         // The default is a random count from 65,536 to 253,952.
-        head.push(asked.unwrap_or_else(|| 96 + (random(call, 1)[0] & 31)));
+        head.push(count_code.unwrap_or_else(|| 96 + (random(call, 1)[0] & 31)));
     }
     let (_, mut key) = password_key(&mut head.as_slice(), bytes(arguments, 1))?;
     if options.has_session_key {

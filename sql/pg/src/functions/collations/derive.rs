@@ -54,7 +54,7 @@ impl ExprCollation {
     /// Returns the `pg_collation.oid` of the expression's collation, if it has exactly one.
     pub(crate) fn collation_oid(&self) -> Option<u32> {
         match self.strength {
-            CollationState::Implicit(own) | CollationState::Explicit(own) => Some(own.oid),
+            CollationState::Implicit(collation) | CollationState::Explicit(collation) => Some(collation.oid),
             CollationState::None | CollationState::Conflict(..) => None,
         }
     }
@@ -75,7 +75,7 @@ impl ExprCollation {
     /// Returns the collation, or `None` if there is none or a conflict.
     pub(crate) fn collation(self) -> Option<Collation> {
         match self.strength {
-            CollationState::Implicit(own) | CollationState::Explicit(own) => Some(own),
+            CollationState::Implicit(collation) | CollationState::Explicit(collation) => Some(collation),
             CollationState::None | CollationState::Conflict(..) => None,
         }
     }
@@ -87,13 +87,13 @@ impl ExprCollation {
 
     /// Returns the order of the texts in the value, unless it is that of their bytes.
     pub(crate) fn collator(self) -> Option<Collator> {
-        self.collation().map_or(self.inner.flatten(), |own| own.collator)
+        self.collation().map_or(self.inner.flatten(), |collation| collation.collator)
     }
 
     /// Returns what a reference to this value has, such as the column of a subquery.
     fn referenced(self) -> Self {
-        if let CollationState::Explicit(own) = self.strength {
-            ExprCollation { strength: CollationState::Implicit(own), ..self }
+        if let CollationState::Explicit(collation) = self.strength {
+            ExprCollation { strength: CollationState::Implicit(collation), ..self }
         } else {
             self
         }
@@ -123,8 +123,8 @@ pub(super) struct CollationPass<'a> {
     compared: Vec<ExprCollation>,
 }
 
-fn has_rows(of: u32) -> bool {
-    is_row(scalar_type(of))
+fn has_rows(type_oid: u32) -> bool {
+    is_row(scalar_type(type_oid))
 }
 
 impl<'a> CollationPass<'a> {
@@ -149,37 +149,42 @@ impl<'a> CollationPass<'a> {
         self.expr(expr)
     }
 
-    pub(super) fn over_value(mut self, expr: &mut Expr, own: Option<Collation>) -> Result<()> {
-        self.placeholder = ExprCollation::implicit(own);
+    pub(super) fn over_value(mut self, expr: &mut Expr, collation: Option<Collation>) -> Result<()> {
+        self.placeholder = ExprCollation::implicit(collation);
         self.expr(expr).map(drop)
     }
 
     /// Returns what a value has from its type alone.
-    pub(super) fn of_type(&self, of: u32) -> ExprCollation {
+    pub(super) fn of_type(&self, type_oid: u32) -> ExprCollation {
         // The strings within `jsonb` always have the collation of the database.
-        if !has_rows(of) && scalar_type(of) != oid::JSONB {
-            return ExprCollation::implicit(self.names.type_collation(of));
+        if !has_rows(type_oid) && scalar_type(type_oid) != oid::JSONB {
+            return ExprCollation::implicit(self.names.type_collation(type_oid));
         }
-        match self.relation_of(of) {
+        match self.relation_of(type_oid) {
             Some(relation) => ExprCollation::row(&self.table_columns(relation)),
             None => ExprCollation::container(self.names.collations.default.collator),
         }
     }
 
     /// Returns the oid of the table or composite type whose rows a type, or its elements, have.
-    fn relation_of(&self, of: u32) -> Option<u32> {
-        let row = rupg_analyze::types::row(scalar_type(of))?;
+    fn relation_of(&self, type_oid: u32) -> Option<u32> {
+        let row = rupg_analyze::types::row(scalar_type(type_oid))?;
         self.names.catalog().relation(row.relid).map(|relation| relation.oid)
     }
 
-    fn column(&self, relation: u32, (at, of): (usize, u32)) -> ExprCollation {
-        let own = self.names.column_collation((relation, at), of);
-        if own.is_some() { ExprCollation::implicit(own) } else { self.of_type(of) }
+    fn column(&self, relation: u32, (at, type_oid): (usize, u32)) -> ExprCollation {
+        let collation = self.names.column_collation((relation, at), type_oid);
+        if collation.is_some() { ExprCollation::implicit(collation) } else { self.of_type(type_oid) }
     }
 
     fn table_columns(&self, table: u32) -> Vec<ExprCollation> {
         let columns = self.names.catalog().relation(table).into_iter().flat_map(|relation| &relation.columns);
-        columns.filter(|own| !own.dropped).map(|own| own.ty).enumerate().map(|own| self.column(table, own)).collect()
+        columns
+            .filter(|column| !column.dropped)
+            .map(|column| column.ty)
+            .enumerate()
+            .map(|column| self.column(table, column))
+            .collect()
     }
 
     /// Combines the collations of two inputs. Fails with 42P21 for two different COLLATE clauses.
@@ -202,11 +207,11 @@ impl<'a> CollationPass<'a> {
     }
 
     fn merge_all(&self, all: &[ExprCollation]) -> Result<ExprCollation> {
-        all.iter().try_fold(ExprCollation::default(), |merged, own| self.merge(merged, *own))
+        all.iter().try_fold(ExprCollation::default(), |merged, collation| self.merge(merged, *collation))
     }
 
     fn mismatch(&self, kind: &str, pair: [Collation; 2]) -> Error {
-        let [one, other] = pair.map(|own| self.names.collation_name(own.oid));
+        let [one, other] = pair.map(|collation| self.names.collation_name(collation.oid));
         let message = format!("collation mismatch between {kind} collations \"{one}\" and \"{other}\"");
         Error::new(SqlState::COLLATION_MISMATCH, message)
     }
@@ -237,7 +242,7 @@ impl<'a> CollationPass<'a> {
     /// Applies the collations of a query. Returns those of its targets, or of RETURNING.
     pub(super) fn query(&mut self, query: &mut Query) -> Result<Vec<ExprCollation>> {
         let written = query.write.as_ref().map(|write| (write.table, write.name.clone()));
-        let outer_target = written.map(|own| self.target.replace(own));
+        let outer_target = written.map(|target| self.target.replace(target));
         let level = self.levels.len();
         self.levels.push(Vec::new());
         for cte in &mut query.ctes {
@@ -252,7 +257,7 @@ impl<'a> CollationPass<'a> {
             {
                 self.work_tables.insert(work, columns.clone());
             }
-            self.levels[level].push(columns.iter().map(|own| own.referenced()).collect());
+            self.levels[level].push(columns.iter().map(|column| column.referenced()).collect());
             outputs.push(columns);
         }
         if let Some(operation) = &mut query.set_op {
@@ -294,30 +299,34 @@ impl<'a> CollationPass<'a> {
         let transition = relation.cte.as_ref().filter(|cte| cte.transition);
         let table = transition.and_then(|cte| self.env?.transition_table(&cte.name)).unwrap_or(relation.oid);
         let types = Vec::from_iter(relation.columns.iter().map(|column| column.ty));
-        let mut columns = Vec::from_iter(types.iter().copied().enumerate().map(|own| self.column(table, own)));
-        let mut known = self.computed_columns(relation, &types)?;
+        let mut columns = Vec::from_iter(types.iter().copied().enumerate().map(|column| self.column(table, column)));
+        let mut computed = self.computed_columns(relation, &types)?;
         if let Some(cte) = &relation.cte {
             self.recursive_names.extend(cte.work.map(|number| (number, cte.name.clone())));
             let work_table = cte.work.and_then(|number| self.work_tables.get(&number));
-            known.extend(work_table.or(cte.write.and_then(|number| self.returned.get(&number))).into_iter().flatten());
+            computed
+                .extend(work_table.or(cte.write.and_then(|number| self.returned.get(&number))).into_iter().flatten());
         } else if let Some((target, name)) = &self.target {
             let is_given = relation.subquery.is_none() && relation.function.is_none() && relation.values.is_none();
-            let of_target = self.names.catalog().relation(*target).map_or(&[][..], |own| &own.columns[..]);
+            let of_target = self.names.catalog().relation(*target).map_or(&[][..], |relation| &relation.columns[..]);
             let has_target_row = of_target.len() <= types.len()
                 && of_target.iter().zip(&relation.columns).all(|(a, b)| (&a.name, a.ty) == (&b.name, b.ty));
             // To compute generated columns and checks, the analyser wraps the new row in a subquery with the table's
             // name. EXCLUDED and the values that a row carries are relations without a source.
             let is_new_row = relation.oid == 0 && relation.alias.is_none() && relation.name == *name;
             if has_target_row && ((is_given && [0, *target].contains(&relation.oid)) || is_new_row) {
-                let rest = if is_given { &self.carried[..] } else { known.get(of_target.len()..).unwrap_or_default() };
-                known = [&self.table_columns(*target)[..], rest].concat();
+                let rest =
+                    if is_given { &self.carried[..] } else { computed.get(of_target.len()..).unwrap_or_default() };
+                computed = [&self.table_columns(*target)[..], rest].concat();
             } else if is_given && relation.oid == 0 {
-                known.clone_from(&self.carried);
+                computed.clone_from(&self.carried);
             }
         }
-        for ((column, known), of) in columns.iter_mut().zip(known).zip(types) {
-            if matches!(column.strength, CollationState::None) == matches!(known.strength, CollationState::None) {
-                *column = if has_rows(of) || column.collation().is_some() { known } else { *column };
+        for ((column, computed_collation), of) in columns.iter_mut().zip(computed).zip(types) {
+            if matches!(column.strength, CollationState::None)
+                == matches!(computed_collation.strength, CollationState::None)
+            {
+                *column = if has_rows(of) || column.collation().is_some() { computed_collation } else { *column };
             }
         }
         Ok(columns)
@@ -335,7 +344,7 @@ impl<'a> CollationPass<'a> {
             let table = self.relation_of(call.ty).unwrap_or_default();
             match has_rows(call.ty) {
                 true => columns.extend(
-                    types.iter().copied().skip(first).take(*count).enumerate().map(|own| self.column(table, own)),
+                    types.iter().copied().skip(first).take(*count).enumerate().map(|column| self.column(table, column)),
                 ),
                 false => columns.push(result),
             }
@@ -343,8 +352,8 @@ impl<'a> CollationPass<'a> {
         for row in relation.values.iter_mut().flatten() {
             columns.resize(row.len(), ExprCollation::default());
             for (column, expr) in columns.iter_mut().zip(row) {
-                let own = self.expr(expr)?;
-                *column = self.merge(*column, own.referenced())?;
+                let collation = self.expr(expr)?;
+                *column = self.merge(*column, collation.referenced())?;
             }
         }
         if let Some(sample) = &mut relation.tablesample {
@@ -374,12 +383,14 @@ impl<'a> CollationPass<'a> {
 
     /// Fails with 42P21 unless the columns of a recursive query have the collations of its non-recursive term.
     fn check_recursion(&self, name: &str, first: &[ExprCollation], overall: &[ExprCollation]) -> Result<()> {
-        let shown = |own: &ExprCollation| own.collation().map_or("(null)", |own| self.names.collation_name(own.oid));
+        let name_of = |collation: &ExprCollation| {
+            collation.collation().map_or("(null)", |collation| self.names.collation_name(collation.oid))
+        };
         let differs = |(_, (one, other)): &(usize, (&ExprCollation, &ExprCollation))| {
             one.collation().is_some() && one.collation() != other.collation()
         };
         let Some((number, (one, other))) = (1..).zip(first.iter().zip(overall)).find(differs) else { return Ok(()) };
-        let (at, one, other) = (one.at, shown(one), shown(other));
+        let (at, one, other) = (one.at, name_of(one), name_of(other));
         let message = format!(
             "recursive query \"{name}\" column {number} has collation \"{one}\" in non-recursive term but collation \
              \"{other}\" overall"
@@ -391,13 +402,13 @@ impl<'a> CollationPass<'a> {
 
     /// Applies the collations within an expression, and returns that of its value.
     fn expr(&mut self, expr: &mut Expr) -> Result<ExprCollation> {
-        let of = expr.ty;
+        let type_oid = expr.ty;
         let inputs = match &mut expr.kind {
             ExprKind::Func(call) if runtime::is_marker(call.oid) => return self.marker(expr),
             ExprKind::Var(var) => {
-                let own = self.variable(*var).unwrap_or_else(|| self.of_type(of));
-                expr.typmod = own.type_mod.unwrap_or(expr.typmod);
-                return Ok(ExprCollation { at: expr.location.filter(|_| !own.is_conflict()), ..own });
+                let collation = self.variable(*var).unwrap_or_else(|| self.of_type(type_oid));
+                expr.typmod = collation.type_mod.unwrap_or(expr.typmod);
+                return Ok(ExprCollation { at: expr.location.filter(|_| !collation.is_conflict()), ..collation });
             }
             ExprKind::CaseTest | ExprKind::DomainValue => self.placeholder,
             ExprKind::SubColumn(at) => self.compared.get(*at).copied().unwrap_or_default(),
@@ -416,23 +427,27 @@ impl<'a> CollationPass<'a> {
             }
             ExprKind::Row(..) | ExprKind::JoinRow(_) => {
                 let fields = self.children(expr)?;
-                return Ok(if self.relation_of(of).is_none() { ExprCollation::row(&fields) } else { self.of_type(of) });
+                return Ok(if self.relation_of(type_oid).is_none() {
+                    ExprCollation::row(&fields)
+                } else {
+                    self.of_type(type_oid)
+                });
             }
             ExprKind::FieldSelect(row, at) => {
                 self.expr(row)?;
-                return Ok(self.column(self.relation_of(row.ty).unwrap_or_default(), (*at, of)));
+                return Ok(self.column(self.relation_of(row.ty).unwrap_or_default(), (*at, type_oid)));
             }
             _ => self.operation(expr)?,
         };
-        let own = self.of_type(of);
+        let collation = self.of_type(type_oid);
         let is_routine = matches!(&expr.kind, ExprKind::Func(call) if object_of(call.oid).is_some());
         let is_key = base_type::keyed(expr).is_some();
-        Ok(match own.collation() {
-            None if has_rows(of) && self.relation_of(of).is_none() && (is_key || !is_routine) => {
-                ExprCollation { inner: inputs.inner.or(own.inner), ..own }
+        Ok(match collation.collation() {
+            None if has_rows(type_oid) && self.relation_of(type_oid).is_none() && (is_key || !is_routine) => {
+                ExprCollation { inner: inputs.inner.or(collation.inner), ..collation }
             }
-            None => own,
-            Some(domain) if matches!(expr.kind, ExprKind::CoerceToDomain(..)) && domain.oid != DEFAULT => own,
+            None => collation,
+            Some(domain) if matches!(expr.kind, ExprKind::CoerceToDomain(..)) && domain.oid != DEFAULT => collation,
             Some(_) if is_key && merging(inputs.collator()).is_some() => {
                 return Err(not_yet("citext with a nondeterministic collation"));
             }
@@ -441,7 +456,7 @@ impl<'a> CollationPass<'a> {
             }
             // The sort key of a type of an extension, such as `vector`, is a text in byte order.
             Some(_) if is_key => ExprCollation::implicit(Some(Collation::BYTEWISE)),
-            Some(_) => own,
+            Some(_) => collation,
         })
     }
 
@@ -493,9 +508,9 @@ impl<'a> CollationPass<'a> {
         };
         let (inner, at) = (self.expr(&mut operand)?, name.location);
         let strength = match name.as_const() {
-            Some(Value::Oid(own)) => self.names.collation(*own).map_or(inner.strength, CollationState::Implicit),
-            Some(Value::Text(own)) if let Ok(own) = own.parse() => {
-                self.names.collation(own).map_or(inner.strength, CollationState::Implicit)
+            Some(Value::Oid(oid)) => self.names.collation(*oid).map_or(inner.strength, CollationState::Implicit),
+            Some(Value::Text(text)) if let Ok(oid) = text.parse() => {
+                self.names.collation(oid).map_or(inner.strength, CollationState::Implicit)
             }
             _ if operand.ty != oid::UNKNOWN && self.names.type_collation(operand.ty).is_none() => {
                 return Err(not_collatable(operand.ty).with_position(at));
@@ -507,7 +522,7 @@ impl<'a> CollationPass<'a> {
             }
         };
         *expr = operand;
-        Ok(ExprCollation { strength, inner: None, at, type_mod: Some(expr.typmod).filter(|own| *own >= 0) })
+        Ok(ExprCollation { strength, inner: None, at, type_mod: Some(expr.typmod).filter(|type_mod| *type_mod >= 0) })
     }
 
     /// Lowers a call or another operation. Returns the common collation of its inputs.
@@ -516,13 +531,15 @@ impl<'a> CollationPass<'a> {
         let inputs = match &mut expr.kind {
             ExprKind::Agg(call) => self.aggregate(call, &children)?,
             ExprKind::Func(call) if call.oid == COLLATION_FOR => {
-                let (of, own) = (call.args.first().map_or(oid::UNKNOWN, |own| own.ty), self.merge_all(&children)?);
+                let (of, collation) =
+                    (call.args.first().map_or(oid::UNKNOWN, |argument| argument.ty), self.merge_all(&children)?);
                 if of != oid::UNKNOWN && self.names.type_collation(of).is_none() {
                     return Err(not_collatable(of));
                 }
-                let name = own.collation().map(|own| self.names.shown_collation(own.oid, self.schemas));
+                let name =
+                    collation.collation().map(|collation| self.names.shown_collation(collation.oid, self.schemas));
                 expr.kind = ExprKind::Const(name.map_or(Value::Null, Value::Text));
-                return Ok(own);
+                return Ok(collation);
             }
             ExprKind::FieldStore(_) | ExprKind::Grouping(_) => ExprCollation::default(),
             _ => self.merge_all(&children)?,
@@ -540,7 +557,7 @@ impl<'a> CollationPass<'a> {
             *sorted = self.merge(*hypothetical, *sorted)?;
         }
         // A count does not depend on the order of its inputs.
-        let is_exact = |own: &ExprCollation| !own.is_conflict() && merging(own.collator()).is_none();
+        let is_exact = |collation: &ExprCollation| !collation.is_conflict() && merging(collation.collator()).is_none();
         if built_in(call.oid) != "count" || !values.iter().all(is_exact) {
             self.items(call.order.iter_mut().chain(&mut call.distinct), &values)?;
         }
@@ -554,6 +571,7 @@ impl<'a> CollationPass<'a> {
 /// Returns how many of a query's expressions belong to this item of its FROM.
 fn own_expressions(relation: &Relation) -> usize {
     let calls = relation.function.as_ref().map_or(0, |function| function.calls.len());
-    let sample = relation.tablesample.as_ref().map_or(0, |own| own.args.len() + usize::from(own.repeatable.is_some()));
+    let sample =
+        relation.tablesample.as_ref().map_or(0, |sample| sample.args.len() + usize::from(sample.repeatable.is_some()));
     calls + sample + relation.values.iter().flatten().map(Vec::len).sum::<usize>()
 }

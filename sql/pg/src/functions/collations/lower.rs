@@ -41,8 +41,9 @@ const SUBSTRING_SEARCHES: [&str; 7] =
 /// Returns the number of parameters of a user-defined function whose body is a string. Returns `None` for other
 /// functions: a parsed body had its collations fixed at creation.
 pub(super) fn string_body_parameters(function: u32, names: &AnalyzerCatalog) -> Option<usize> {
-    let known = object_of(function).and_then(|_| names.catalog().function(function))?;
-    (matches!(known.lang, SQL | PLPGSQL) && known.kind == b'f' && !known.src.is_empty()).then_some(known.argtypes.len())
+    let definition = object_of(function).and_then(|_| names.catalog().function(function))?;
+    (matches!(definition.lang, SQL | PLPGSQL) && definition.kind == b'f' && !definition.src.is_empty())
+        .then_some(definition.argtypes.len())
 }
 
 /// Returns true for a function that returns the least or the greatest of its arguments.
@@ -77,14 +78,14 @@ impl CollatedOperation<'_> {
         let (mut is_operand, mut error) = (false, Some(error));
         expr.each_mut(0, &mut |operand, _| {
             if let Some(error) = error.take_if(|_| is_operand && (operand.as_const().is_none() || !has_variable)) {
-                replace(operand, |own| failing(own, &error));
+                replace(operand, |inner| failing(inner, &error));
             }
             std::mem::replace(&mut is_operand, true)
         });
     }
 
     fn rewrite(&self, expr: &mut Expr) -> Result<()> {
-        let of = expr.ty;
+        let type_oid = expr.ty;
         let compared = match &mut expr.kind {
             // The comparisons of the fields are lowered already.
             ExprKind::RowCompare(rows) => {
@@ -96,10 +97,11 @@ impl CollatedOperation<'_> {
             _ if self.inputs.is_irrelevant() => return Ok(()),
             // Of equal values, GREATEST and LEAST return the first.
             ExprKind::MinMax { greatest, args, .. }
-                if key_type(of) == oid::BYTEA && merging(self.inputs.collator()).is_some() =>
+                if key_type(type_oid) == oid::BYTEA && merging(self.inputs.collator()).is_some() =>
             {
                 let function = if *greatest { runtime::GREATEST } else { runtime::LEAST };
-                let call = self.inputs.collator().map(|own| own.call(function, std::mem::take(args), of));
+                let call =
+                    self.inputs.collator().map(|collator| collator.call(function, std::mem::take(args), type_oid));
                 call.into_iter().for_each(|call| expr.kind = call.kind);
                 return Ok(());
             }
@@ -125,8 +127,10 @@ impl CollatedOperation<'_> {
             }
             ExprKind::NullIf { args, .. } => {
                 match merging(self.collator("string comparison")?) {
-                    Some(_) if is_row(of) => return Err(not_yet("NULLIF of rows with a nondeterministic collation")),
-                    Some(collator) => expr.kind = collator.call(runtime::NULL_IF, std::mem::take(args), of).kind,
+                    Some(_) if is_row(type_oid) => {
+                        return Err(not_yet("NULLIF of rows with a nondeterministic collation"));
+                    }
+                    Some(collator) => expr.kind = collator.call(runtime::NULL_IF, std::mem::take(args), type_oid).kind,
                     None => {}
                 }
                 return Ok(());
@@ -134,27 +138,27 @@ impl CollatedOperation<'_> {
             _ => return Ok(()),
         };
         let Some(collator) = self.collator("string comparison")? else { return Ok(()) };
-        if !collator.is_deterministic() && key_type(of) != oid::BYTEA {
+        if !collator.is_deterministic() && key_type(type_oid) != oid::BYTEA {
             return Err(not_yet("the least or greatest of arrays or rows under a nondeterministic collation"));
         }
-        let wrap = |function: u32, own: Expr| {
-            let gives = own.ty;
-            collator.call(function, vec![own], gives)
+        let wrap = |function: u32, inner: Expr| {
+            let result_type = inner.ty;
+            collator.call(function, vec![inner], result_type)
         };
-        compared.iter_mut().for_each(|input| replace(input, |own| wrap(PREFIX_FUNCTION, own)));
-        replace(expr, |own| wrap(runtime::UNPREFIXED, Expr { typmod: -1, ..own }));
+        compared.iter_mut().for_each(|input| replace(input, |inner| wrap(PREFIX_FUNCTION, inner)));
+        replace(expr, |inner| wrap(runtime::UNPREFIXED, Expr { typmod: -1, ..inner }));
         Ok(())
     }
 
     /// Returns true if the inputs have a collation that orders texts otherwise than the database's.
     fn has_other_order(&self) -> bool {
-        self.inputs.collation().is_some_and(|own| own.collator != self.names.collations.default.collator)
+        self.inputs.collation().is_some_and(|collation| collation.collator != self.names.collations.default.collator)
     }
 
     /// Returns the collation to pass to the functions of an aggregate, if it is user-defined and needs one.
     fn of_aggregate(&self, function: u32) -> Option<Collation> {
         let row = object_of(function).and_then(|_| builtin::aggregate(function))?;
-        let is_routine = |own: u32| string_body_parameters(own, self.names).is_some();
+        let is_routine = |function_oid: u32| string_body_parameters(function_oid, self.names).is_some();
         self.inputs
             .collation()
             .filter(|_| self.has_other_order() && (is_routine(row.transfn) || is_routine(row.finalfn)))
@@ -202,9 +206,10 @@ impl CollatedOperation<'_> {
     /// Replaces the operands that contain texts with their keys. Returns true if the first one is a `bytea` then,
     /// rather than an array or a row.
     fn compare_keys(&self, collator: Collator, operands: &mut [Expr]) -> bool {
-        let has_texts = |of: u32| self.names.type_collation(of).is_some() || key_type(of) != oid::BYTEA;
+        let has_texts =
+            |type_oid: u32| self.names.type_collation(type_oid).is_some() || key_type(type_oid) != oid::BYTEA;
         for operand in operands.iter_mut().filter(|operand| has_texts(operand.ty)) {
-            replace(operand, |own| collator.key_of(own));
+            replace(operand, |inner| collator.key_of(inner));
         }
         operands.first().is_some_and(|first| first.ty == oid::BYTEA)
     }
@@ -243,7 +248,9 @@ impl CollatedOperation<'_> {
             name if COMPARISONS.contains(&name) || SEARCHES.contains(&name) || name == "width_bucket" => {
                 let collator = self.collator("string comparison")?;
                 let collator = if SEARCHES.contains(&name) { merging(collator) } else { collator };
-                if collator.is_some_and(|own| self.compare_keys(own, &mut call.args)) && COMPARISONS.contains(&name) {
+                if collator.is_some_and(|collator| self.compare_keys(collator, &mut call.args))
+                    && COMPARISONS.contains(&name)
+                {
                     call.oid = BYTEA_COMPARE;
                 }
             }
@@ -259,9 +266,9 @@ impl CollatedOperation<'_> {
         let Some(collation) = self.inputs.collation().filter(|_| overrides::uses_collation(call.oid)) else {
             return Ok(());
         };
-        let own_cases = collation.collator.filter(|own| match overrides::changes_case(call) {
-            true => own.has_own_cases(),
-            false => own.is_icu() && has_pattern(call, regex_locale::may_have_class),
+        let own_cases = collation.collator.filter(|candidate| match overrides::changes_case(call) {
+            true => candidate.has_own_cases(),
+            false => candidate.is_icu() && has_pattern(call, regex_locale::may_have_class),
         });
         let ascii = collation.is_ascii.then(|| Expr::new(ExprKind::Const(Value::Oid(C)), oid::OID));
         if let Some(argument) = ascii.or(own_cases.map(Collator::argument))
@@ -277,7 +284,9 @@ impl CollatedOperation<'_> {
     /// Passes the collation on to a function with `count` parameters. The extra argument follows the declared
     /// ones, so that a column definition list stays last.
     fn pass_on(&self, call: &mut Func, count: usize) -> Result<()> {
-        let Some(collation) = self.inputs.collation().filter(|own| own.oid != DEFAULT) else { return Ok(()) };
+        let Some(collation) = self.inputs.collation().filter(|candidate| candidate.oid != DEFAULT) else {
+            return Ok(());
+        };
         call.args = rupg_analyze::expand_arguments(call)?.into_owned();
         call.form = FuncForm::Call;
         call.args.insert(count.min(call.args.len()), collation_argument(collation));

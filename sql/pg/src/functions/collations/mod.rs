@@ -39,10 +39,10 @@ fn type_for(collation: u32) -> u32 {
     object_of(collation).map_or(PREDEFINED_TYPES + collation, |id| USER_TYPES + id)
 }
 
-fn collation_in(of: u32) -> Option<u32> {
-    match of {
-        PREDEFINED_TYPES..USER_TYPES => Some(of - PREDEFINED_TYPES),
-        USER_TYPES.. if !oids::is_system(of) => Some(oids::oid_of_relation(of - USER_TYPES)),
+fn collation_in(type_oid: u32) -> Option<u32> {
+    match type_oid {
+        PREDEFINED_TYPES..USER_TYPES => Some(type_oid - PREDEFINED_TYPES),
+        USER_TYPES.. if !oids::is_system(type_oid) => Some(oids::oid_of_relation(type_oid - USER_TYPES)),
         _ => None,
     }
 }
@@ -57,8 +57,8 @@ pub(crate) fn of_routine(declared: usize, types: &[u32]) -> (&[u32], Option<u32>
 }
 
 /// Returns true if values of this type are the extra argument by which a user-defined function learns its collation.
-pub(crate) fn is_collation_type(of: u32) -> bool {
-    collation_in(of).is_some()
+pub(crate) fn is_collation_type(type_oid: u32) -> bool {
+    collation_in(type_oid).is_some()
 }
 
 /// The rules for the cases and classes of letters under which a built-in function runs.
@@ -119,7 +119,7 @@ pub(crate) fn written_arguments(call: &Func) -> &[Expr] {
 /// If `expr` only converts a value to or from the form in which its collation compares it, returns that value.
 pub(crate) fn shown_operand(expr: &Expr) -> Option<&Expr> {
     let ExprKind::Func(call) = &expr.kind else { return None };
-    let conversions = [KEY_FUNCTION, PREFIX_FUNCTION, runtime::UNPREFIXED].map(|own| OWN_FUNCTIONS + own);
+    let conversions = [KEY_FUNCTION, PREFIX_FUNCTION, runtime::UNPREFIXED].map(|offset| OWN_FUNCTIONS + offset);
     call.args.first().filter(|_| conversions.contains(&call.oid))
 }
 
@@ -182,14 +182,14 @@ pub(crate) fn put_into_expression(expr: &mut Expr, table: u32, names: &AnalyzerC
 
 /// Returns the collator of the values of a type, unless something else gives them a collation. The types of `names`
 /// must be registered on this thread.
-pub(crate) fn collator_of_type(of: u32, names: &AnalyzerCatalog) -> Option<Collator> {
-    CollationPass::new(names, None, &[]).of_type(of).collator()
+pub(crate) fn collator_of_type(type_oid: u32, names: &AnalyzerCatalog) -> Option<Collator> {
+    CollationPass::new(names, None, &[]).of_type(type_oid).collator()
 }
 
 /// Applies the collations of a CHECK constraint of a domain whose values have the collation `own`. An error is put off
 /// until the constraint is checked.
-pub(crate) fn put_into_check(check: &mut Expr, own: Option<Collation>, names: &AnalyzerCatalog) {
-    if let Err(error) = CollationPass::new(names, None, &[]).over_value(check, own) {
+pub(crate) fn put_into_check(check: &mut Expr, collation: Option<Collation>, names: &AnalyzerCatalog) {
+    if let Err(error) = CollationPass::new(names, None, &[]).over_value(check, collation) {
         *check = failing(Expr::new(ExprKind::Const(Value::Bool(true)), oid::BOOL), &error);
     }
 }
@@ -197,14 +197,14 @@ pub(crate) fn put_into_check(check: &mut Expr, own: Option<Collation>, names: &A
 /// Builds an expression of the operand's type that fails with the message of `error` unless the operand is NULL.
 fn failing(operand: Expr, error: &Error) -> Expr {
     let is_conflict = error.state() == SqlState::INDETERMINATE_COLLATION;
-    let (function, of) = (if is_conflict { runtime::CONFLICT } else { runtime::REFUSAL }, operand.ty);
+    let (function, type_oid) = (if is_conflict { runtime::CONFLICT } else { runtime::REFUSAL }, operand.ty);
     let args = vec![operand, Expr::new(ExprKind::Const(Value::text(error.message())), oid::TEXT)];
-    Expr::new(ExprKind::Func(overrides::plain_call(OWN_FUNCTIONS + function, args)), of)
+    Expr::new(ExprKind::Func(overrides::plain_call(OWN_FUNCTIONS + function, args)), type_oid)
 }
 
 /// Returns the name of a built-in function, or of the one that FlareDB's function replaces. Empty for any other.
 fn built_in(function: u32) -> &'static str {
-    let function = Some(overrides::original(function)).filter(|own| *own < rupg_catalog::FIRST_NORMAL_OID);
+    let function = Some(overrides::original(function)).filter(|original| *original < rupg_catalog::FIRST_NORMAL_OID);
     function.and_then(builtin::proc_by_oid).map_or("", |row| row.name)
 }
 
@@ -215,5 +215,5 @@ fn replace(expr: &mut Expr, make: impl FnOnce(Expr) -> Expr) {
 
 /// Returns the collator if different texts can be equal under it.
 fn merging(collator: Option<Collator>) -> Option<Collator> {
-    collator.filter(|own| !own.is_deterministic())
+    collator.filter(|candidate| !candidate.is_deterministic())
 }

@@ -56,8 +56,8 @@ pub(crate) fn body(function: u32) -> Option<Implementation> {
 }
 
 /// Returns a faster implementation of a function that runs for each row, if its first argument has the type `of`.
-pub(crate) fn fast_path(function: u32, of: u32) -> Option<FastImplementation> {
-    match (function.checked_sub(OWN_FUNCTIONS)?, of) {
+pub(crate) fn fast_path(function: u32, type_oid: u32) -> Option<FastImplementation> {
+    match (function.checked_sub(OWN_FUNCTIONS)?, type_oid) {
         (KEY_FUNCTION, oid::TEXT | oid::VARCHAR) => {
             Some(|text, id, _| Some(Value::Bytea(Collator::of_argument(id)?.key(text.as_str()?))))
         }
@@ -97,8 +97,8 @@ fn message(arguments: &[Value]) -> &str {
 }
 
 /// Returns how the texts in the values of a type are compared.
-pub(crate) fn text_form(of: u32) -> TextForm {
-    if base_type::within(of).is_some() { TextForm::Caseless } else { TextForm::of(of) }
+pub(crate) fn text_form(type_oid: u32) -> TextForm {
+    if base_type::within(type_oid).is_some() { TextForm::Caseless } else { TextForm::of(type_oid) }
 }
 
 fn form(call: &Call<'_>) -> TextForm {
@@ -124,7 +124,7 @@ fn extreme(call: &Call<'_>, arguments: &[Value], beats: fn(&[u8], &[u8]) -> bool
     let (collator, mut best) = (collator(arguments)?, None::<(Vec<u8>, &Value)>);
     for value in &arguments[..arguments.len() - 1] {
         if let Value::Bytea(key) = collator.keyed(value, form(call))
-            && best.as_ref().is_none_or(|(known, _)| beats(&key, known))
+            && best.as_ref().is_none_or(|(best_key, _)| beats(&key, best_key))
         {
             best = Some((key, value));
         }

@@ -149,14 +149,15 @@ impl Document<'_> {
     /// Returns the covers. `holds` tests the query on a `tsvector` of the operands' labels.
     fn covers(&self, holds: &dyn Fn(Value) -> Result<bool>) -> Result<Vec<Range<usize>>> {
         let longest = (self.options.max_words * 10).max(100).saturating_mul(self.options.max_fragments.max(1));
-        let matches = Vec::from_iter(self.tokens.iter().enumerate().filter_map(|(at, it)| Some((at, it.operand?))));
+        let matches =
+            Vec::from_iter(self.tokens.iter().enumerate().filter_map(|(at, token)| Some((at, token.operand?))));
         let mut covers = Vec::new();
         for (skipped, (start, _)) in matches.iter().enumerate() {
             let mut positions = BTreeMap::<usize, Vec<u16>>::new();
             for (at, operand) in matches[skipped..].iter().take_while(|(at, _)| ((at - start) as i64) < longest) {
-                let own = positions.entry(*operand).or_default();
-                own.push(self.tokens[*at].position);
-                own.dedup();
+                let operand_positions = positions.entry(*operand).or_default();
+                operand_positions.push(self.tokens[*at].position);
+                operand_positions.dedup();
                 let lexemes = positions.iter().map(|(at, all)| Lexeme { word: label(*at), positions: all.clone() });
                 if holds(Value::TsVector(lexemes.collect()))? {
                     covers.push(*start..at + 1);
@@ -196,8 +197,8 @@ impl Document<'_> {
 
     /// Returns the best single excerpt: one with its whole cover, with the most hits, and with a good end.
     fn best_excerpt(&self, covers: &[Range<usize>]) -> Option<Range<usize>> {
-        let rank = |(cover, own): &(&Range<usize>, Range<usize>)| {
-            Reverse((own.end >= cover.end, self.hits(own.clone()), self.is_good_end(own.end - 1)))
+        let rank = |(cover, fragment): &(&Range<usize>, Range<usize>)| {
+            Reverse((fragment.end >= cover.end, self.hits(fragment.clone()), self.is_good_end(fragment.end - 1)))
         };
         covers.iter().map(|cover| (cover, self.excerpt(cover))).min_by_key(rank).map(|(_, excerpt)| excerpt)
     }
@@ -306,8 +307,8 @@ impl Search<'_> {
             count = count.saturating_add(i32::from(found.is_some()));
             let lexeme = found.flatten();
             let mut operands = (0..query.len()).filter(|at| match (&query[*at], &lexeme) {
-                (QueryItem::Operand { word, prefix, .. }, Some(own)) => {
-                    own == word || (*prefix && own.starts_with(word))
+                (QueryItem::Operand { word, prefix, .. }, Some(lexeme)) => {
+                    lexeme == word || (*prefix && lexeme.starts_with(word))
                 }
                 _ => false,
             });

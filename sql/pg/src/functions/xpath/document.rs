@@ -81,7 +81,7 @@ impl MarkedSource {
                 continue;
             }
             let predefined = ["&#", "&amp;", "&lt;", "&gt;", "&quot;", "&apos;"];
-            if rest.starts_with('&') && !predefined.iter().any(|known| rest.starts_with(known)) {
+            if rest.starts_with('&') && !predefined.iter().any(|role| rest.starts_with(role)) {
                 return Err(not_yet("XPath on a document that uses an entity of its DTD"));
             }
             let verbatim = [("<!--", "-->"), ("<?", "?>")].into_iter().find(|(start, _)| rest.starts_with(start));
@@ -160,12 +160,12 @@ impl Tree {
             (NodeType::Comment, _) => (Kind::Comment, "", text),
             _ => (Kind::Root, "", ""),
         };
-        let is_new = |own: &&roxmltree::Namespace<'_>| {
-            node.parent().and_then(|parent| parent.lookup_namespace_uri(own.name())) != Some(own.uri())
+        let is_new = |namespace: &&roxmltree::Namespace<'_>| {
+            node.parent().and_then(|parent| parent.lookup_namespace_uri(namespace.name())) != Some(namespace.uri())
         };
         let declared = node.namespaces().filter(is_new);
         let declarations: Vec<(String, String)> =
-            declared.map(|own| (own.name().unwrap_or_default().into(), own.uri().into())).collect();
+            declared.map(|namespace| (namespace.name().unwrap_or_default().into(), namespace.uri().into())).collect();
         let namespace = node.tag_name().namespace().unwrap_or_default().into();
         let relative =
             declarations.iter().find(|(prefix, uri)| prefix.is_empty() && !uri.is_empty() && !uri.contains(':'));
@@ -203,7 +203,7 @@ impl Tree {
     pub fn string(&self, node: usize) -> String {
         let item = &self.nodes[node];
         let texts = self.nodes[node + 1..item.end].iter().filter(|inner| inner.kind == Kind::Text);
-        std::iter::once(item).chain(texts).map(|own| own.value.as_str()).collect()
+        std::iter::once(item).chain(texts).map(|node| node.value.as_str()).collect()
     }
 
     /// Returns a node as an `xml` value. An element also declares the namespaces that it takes from its ancestors.
@@ -222,7 +222,7 @@ impl Tree {
             if !used.1.is_empty()
                 && used.0 != "xml"
                 && !inherited.contains(&used)
-                && !declared.any(|own| own.0 == used.0)
+                && !declared.any(|namespace| namespace.0 == used.0)
             {
                 inherited.push(used);
             }
@@ -254,8 +254,8 @@ impl Tree {
             Kind::Instruction => _ = write!(out, "<?{name}{}{value}?>", if value.is_empty() { "" } else { " " }),
             Kind::Element => {
                 _ = write!(out, "<{name}");
-                let own = declarations.iter().map(|(prefix, uri)| (prefix.as_str(), uri.as_str()));
-                for (prefix, uri) in own.chain(inherited.iter().copied()) {
+                let declared_pairs = declarations.iter().map(|(prefix, uri)| (prefix.as_str(), uri.as_str()));
+                for (prefix, uri) in declared_pairs.chain(inherited.iter().copied()) {
                     out.push_str(&attribute(format!("xmlns:{prefix}").trim_end_matches(':'), uri));
                 }
                 let (attributes, children): (Vec<_>, Vec<_>) =

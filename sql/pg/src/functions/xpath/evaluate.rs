@@ -18,7 +18,7 @@ impl Focus<'_> {
             Expr::Root => Object::Nodes(vec![Tree::ROOT]),
             Expr::ContextNode => Object::Nodes(vec![self.node]),
             Expr::Call(name, arguments) => {
-                self.call(name, &arguments.iter().map(|own| self.evaluate(own)).collect::<Result<Vec<_>>>()?)?
+                self.call(name, &arguments.iter().map(|argument| self.evaluate(argument)).collect::<Result<Vec<_>>>()?)?
             }
             Expr::Chain(first, others) => {
                 let apply = |left, (operator, right): &(&str, Expr)| self.apply(left, operator, right);
@@ -56,7 +56,7 @@ impl Focus<'_> {
 
     /// Compares two objects. A node-set passes if one of its nodes does, unless the other object is a boolean.
     fn compare(self, left: &Object, operator: &str, right: &Object) -> Result<bool> {
-        let has_boolean = [left, right].iter().any(|own| matches!(own, Object::Boolean(_)));
+        let has_boolean = [left, right].iter().any(|operand| matches!(operand, Object::Boolean(_)));
         let scalars = |object: &Object| match object {
             Object::Nodes(_) if has_boolean => vec![Object::Boolean(object.boolean())],
             Object::Nodes(nodes) => nodes.iter().map(|node| Object::String(self.tree.string(*node))).collect(),

@@ -109,8 +109,8 @@ impl Focus<'_> {
             ("substring", 2 | 3) => {
                 let (whole, start) = (text(0), round(number(1)));
                 let end = if arguments.len() == 3 { start + round(number(2)) } else { f64::INFINITY };
-                let kept = (1u32..).zip(whole.chars()).filter(|(at, _)| (start..end).contains(&f64::from(*at)));
-                Object::String(kept.map(|(_, letter)| letter).collect())
+                let characters = (1u32..).zip(whole.chars()).filter(|(at, _)| (start..end).contains(&f64::from(*at)));
+                Object::String(characters.map(|(_, letter)| letter).collect())
             }
             ("string-length", 0 | 1) => Object::Number(subject.string(tree).chars().count() as f64),
             ("normalize-space", 0 | 1) => {
@@ -119,8 +119,9 @@ impl Focus<'_> {
             }
             ("translate", 3) => {
                 let (from, to) = (text(1), text(2));
-                let map =
-                    |letter| from.chars().position(|own| own == letter).map_or(Some(letter), |at| to.chars().nth(at));
+                let map = |letter| {
+                    from.chars().position(|character| character == letter).map_or(Some(letter), |at| to.chars().nth(at))
+                };
                 Object::String(text(0).chars().filter_map(map).collect())
             }
             ("boolean", 1) => Object::Boolean(subject.boolean()),

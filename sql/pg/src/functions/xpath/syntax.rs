@@ -264,8 +264,14 @@ impl<'a> Parser<'a> {
         }
         let mut namespace = None;
         if let Some(prefix) = self.name_before(":") {
-            let known = self.namespaces.iter().rev().chain(&[("xml", XML_NAMESPACE)]).find(|(own, _)| *own == prefix);
-            let (_, uri) = known.ok_or_else(|| invalid(format!("The namespace prefix \"{prefix}\" is undefined.")))?;
+            let binding = self
+                .namespaces
+                .iter()
+                .rev()
+                .chain(&[("xml", XML_NAMESPACE)])
+                .find(|(candidate, _)| *candidate == prefix);
+            let (_, uri) =
+                binding.ok_or_else(|| invalid(format!("The namespace prefix \"{prefix}\" is undefined.")))?;
             namespace = Some((*uri).to_owned());
             self.take(prefix.len());
             self.expect(":")?;

@@ -37,8 +37,8 @@ pub(super) enum IntegerExpr {
     Operation(IntegerOperator, Box<[IntegerExpr; 2]>, u32),
 }
 
-fn is_integer(of: u32) -> bool {
-    matches!(of, oid::INT2 | oid::INT4 | oid::INT8)
+fn is_integer(type_oid: u32) -> bool {
+    matches!(type_oid, oid::INT2 | oid::INT4 | oid::INT8)
 }
 
 #[inline]

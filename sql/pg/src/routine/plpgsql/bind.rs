@@ -75,8 +75,10 @@ impl VariableBinding {
     pub(super) fn argument(&self, position: usize, call: &FunctionCall<'_, '_>) -> Result<Value> {
         let Parameter { variable, field, oid: analysed, .. } = &self.parameters[position];
         let Some((at, name)) = field else { return Ok(call.values[*variable].clone()) };
-        let known = call.shapes[*variable].as_ref().filter(|it| it.fields.get(*at).is_some_and(|it| it.name == *name));
-        let (shape, at) = match known {
+        let shape = call.shapes[*variable]
+            .as_ref()
+            .filter(|candidate| candidate.fields.get(*at).is_some_and(|field| field.name == *name));
+        let (shape, at) = match shape {
             Some(shape) => (shape, *at),
             None if *at == SYSTEM_FIELD => return call.system_column(*variable, name),
             None => call.field(*variable, name)?,
@@ -138,7 +140,9 @@ impl NameReferences {
         self.note(node);
         let mut more: Vec<&mut Node> = Vec::new();
         match &mut *node {
-            Node::CallStmt(call) => more.extend(call.funccall.iter_mut().flat_map(|it| it.args.iter_mut().flatten())),
+            Node::CallStmt(call) => {
+                more.extend(call.funccall.iter_mut().flat_map(|function_call| function_call.args.iter_mut().flatten()))
+            }
             Node::FuncCall(call) => more.extend(call.over.as_deref_mut().into_iter().flat_map(frame_offsets)),
             Node::WindowDef(window) => more.extend(frame_offsets(window)),
             Node::ResTarget(target) => more.extend(target.indirection.iter_mut().flatten()),
@@ -148,7 +152,7 @@ impl NameReferences {
                 more.extend(infer.and_then(|infer| infer.whereClause.as_mut()));
             }
             Node::XmlSerialize(xml) => more.extend(&mut xml.expr),
-            Node::JsonParseExpr(json) => more.extend(json.expr.iter_mut().flat_map(|it| &mut it.raw_expr)),
+            Node::JsonParseExpr(json) => more.extend(json.expr.iter_mut().flat_map(|expr| &mut expr.raw_expr)),
             Node::RangeTableFunc(table) => {
                 more.extend(table.docexpr.iter_mut().chain(&mut table.rowexpr));
                 more.extend(table.namespaces.iter_mut().chain(&mut table.columns).flatten());
@@ -210,7 +214,8 @@ impl NameReferences {
     }
 
     fn list(&mut self, items: &List) {
-        self.expanded.extend(items.iter().flatten().filter(|it| is_star(it)).filter_map(reference).map(|(at, _)| at));
+        self.expanded
+            .extend(items.iter().flatten().filter(|item| is_star(item)).filter_map(reference).map(|(at, _)| at));
     }
 
     fn relation(&mut self, item: &Node, alias: Option<&Alias>) {
@@ -221,7 +226,8 @@ impl NameReferences {
     fn table(&mut self, table: Option<&RangeVar>) {
         let Some(table) = table else { return };
         if table.alias.is_none() {
-            self.qualifiers.extend([&table.schemaname, &table.relname].into_iter().flatten().map(|it| it.to_string()));
+            self.qualifiers
+                .extend([&table.schemaname, &table.relname].into_iter().flatten().map(|part| part.to_string()));
         }
         self.relation(&Node::RangeVar(Box::new(table.clone())), table.alias.as_deref());
     }
@@ -350,9 +356,11 @@ impl FunctionCall<'_, '_> {
         loop {
             let (binding, edits) = self.rewrite(&tokens, &mentions, &candidates, scope);
             let types = Vec::from_iter(binding.parameters.iter().map(|parameter| parameter.oid));
-            let attempt = analyse(edits.apply(text).as_deref().unwrap_or(text), &types).map_err(|it| edits.locate(it));
+            let attempt =
+                analyse(edits.apply(text).as_deref().unwrap_or(text), &types).map_err(|error| edits.locate(error));
             if let Err(error) = &attempt
-                && let Some(at) = candidates.iter().position(|it| it.is_unknown(error, &tokens, &mentions))
+                && let Some(at) =
+                    candidates.iter().position(|candidate| candidate.is_unknown(error, &tokens, &mentions))
             {
                 if candidates[at].is_probe {
                     candidates.remove(at);
@@ -362,15 +370,19 @@ impl FunctionCall<'_, '_> {
                 }
                 continue;
             }
-            if candidates.iter().any(|it| it.is_probe) {
-                for input in candidates.iter_mut().filter(|it| it.is_probe) {
+            if candidates.iter().any(|candidate| candidate.is_probe) {
+                for input in candidates.iter_mut().filter(|candidate| candidate.is_probe) {
                     (input.is_probe, input.is_replaced) = (false, !refuses);
                 }
                 continue;
             }
-            let is_conflict =
-                |it: &&VariableCandidate| refuses && !it.is_replaced && !it.yields && it.parameter.is_ok();
-            let conflict = candidates.iter().find(is_conflict).map(|it| ambiguous(&it.names.join("."), start(it)));
+            let is_conflict = |candidate: &&VariableCandidate| {
+                refuses && !candidate.is_replaced && !candidate.yields && candidate.parameter.is_ok()
+            };
+            let conflict = candidates
+                .iter()
+                .find(is_conflict)
+                .map(|candidate| ambiguous(&candidate.names.join("."), start(candidate)));
             let error = match attempt {
                 Ok(result) => return suspected.or(conflict).map_or(Ok((result, binding, edits)), Err),
                 Err(error) => error,
@@ -379,7 +391,9 @@ impl FunctionCall<'_, '_> {
                 return Err(error);
             }
             suspected = conflict;
-            candidates.iter_mut().for_each(|it| it.is_replaced |= !it.yields && it.parameter.is_ok());
+            candidates
+                .iter_mut()
+                .for_each(|candidate| candidate.is_replaced |= !candidate.yields && candidate.parameter.is_ok());
         }
     }
 
@@ -398,15 +412,21 @@ impl FunctionCall<'_, '_> {
         };
         let (shape, at) = match self.field(variable, name) {
             Err(error) if error.state() == SqlState::UNDEFINED_COLUMN && SYSTEM_COLUMNS.contains(&name) => {
-                let of = SystemColumns::type_of(name).filter(|_| variable < self.system_columns.len());
-                let oid = of.ok_or_else(|| not_yet(&format!("{name} as a field of a record")))?;
+                let column_type = SystemColumns::type_of(name).filter(|_| variable < self.system_columns.len());
+                let oid = column_type.ok_or_else(|| not_yet(&format!("{name} as a field of a record")))?;
                 let field = Some((SYSTEM_FIELD, name.to_owned()));
                 return Ok(Parameter { variable, field, oid, type_mod: -1, collation: 0 });
             }
             found => found?,
         };
-        let (own, collation) = (&shape.fields[at], shape.collations.get(at).copied().unwrap_or(0));
-        Ok(Parameter { variable, field: Some((at, name.to_owned())), oid: own.oid, type_mod: own.type_mod, collation })
+        let (field, collation) = (&shape.fields[at], shape.collations.get(at).copied().unwrap_or(0));
+        Ok(Parameter {
+            variable,
+            field: Some((at, name.to_owned())),
+            oid: field.oid,
+            type_mod: field.type_mod,
+            collation,
+        })
     }
 
     /// Finds the references that name a variable. Those that cannot be a column are marked as replaced.
@@ -436,8 +456,8 @@ impl FunctionCall<'_, '_> {
                 _ => continue,
             };
             let is_column = || {
-                let known: &Option<BTreeSet<String>> = columns.get_or_init(|| mentions.columns(&*runtime));
-                parts.len() == 1 && known.as_ref().is_none_or(|known| known.contains(parts[0]))
+                let column_names: &Option<BTreeSet<String>> = columns.get_or_init(|| mentions.columns(&*runtime));
+                parts.len() == 1 && column_names.as_ref().is_none_or(|column_names| column_names.contains(parts[0]))
             };
             let is_probe = mentions.group_keys.contains(location);
             if is_probe && (program.options.variable_conflict == VariableConflict::UseColumn || !is_column()) {
@@ -475,20 +495,23 @@ impl FunctionCall<'_, '_> {
         let replaced = || candidates.iter().filter(|candidate| candidate.is_replaced);
         for candidate in replaced() {
             let Ok(parameter) = &candidate.parameter else { continue };
-            let number = 1 + binding.parameters.iter().position(|known| known == parameter).unwrap_or_else(|| {
-                binding.parameters.push(parameter.clone());
-                binding.parameters.len() - 1
-            });
+            let number =
+                1 + binding.parameters.iter().position(|candidate| candidate == parameter).unwrap_or_else(|| {
+                    binding.parameters.push(parameter.clone());
+                    binding.parameters.len() - 1
+                });
             if program.variables[parameter.variable].data_type.class != TypeClass::Scalar
                 && parameter.field.is_none()
-                && binding.shapes.iter().all(|it| it.0 != parameter.variable)
+                && binding.shapes.iter().all(|shape| shape.0 != parameter.variable)
             {
                 binding.shapes.push((parameter.variable, self.shapes[parameter.variable].clone()));
             }
             let collation = parameter.collation;
             let of_type = view.names.type_collation(parameter.oid).filter(|_| collation != 0 && !mentions.is_call);
             let text = match of_type {
-                Some(own) if own.oid != collation => format!(" (pg_catalog.{MARKER}(${number}, '{collation}')) "),
+                Some(type_collation) if type_collation.oid != collation => {
+                    format!(" (pg_catalog.{MARKER}(${number}, '{collation}')) ")
+                }
                 _ if candidate.is_expanded => format!(" ${number}.* "),
                 _ => format!(" ${number} "),
             };
@@ -499,7 +522,8 @@ impl FunctionCall<'_, '_> {
         }
         for (location, name) in &mentions.items {
             let Some(start) = tokens.at(*location) else { continue };
-            let mut namesakes = replaced().filter(|it| it.tokens.start >= start && it.names.last() == Some(name));
+            let mut namesakes =
+                replaced().filter(|candidate| candidate.tokens.start >= start && candidate.names.last() == Some(name));
             if let Some(first) = namesakes.next()
                 && let end = tokens.target_end(start)
                 && first.tokens.start < end

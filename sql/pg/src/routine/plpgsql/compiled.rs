@@ -109,32 +109,34 @@ impl CompiledFunction {
     /// for a trigger.
     pub(super) fn of(
         frame: &Frame<'_>,
-        known: &Function,
-        (arguments, gives): (&[u32], u32),
+        function: &Function,
+        (arguments, result_type): (&[u32], u32),
         collation: Option<u32>,
         trigger: Option<u32>,
     ) -> Result<Rc<Self>> {
         let runtime = frame.runtime();
         let session = runtime.host().statements().map(|_| runtime.session_snapshot.pid);
-        let is_form = |it: &CompiledFunction| {
-            (it.form.session, it.form.collation, it.form.trigger, it.gives) == (session, collation, trigger, gives)
-                && it.form.arguments == arguments
+        let is_form = |function: &CompiledFunction| {
+            (function.form.session, function.form.collation, function.form.trigger, function.gives)
+                == (session, collation, trigger, result_type)
+                && function.form.arguments == arguments
         };
-        let cached = FUNCTIONS.with_borrow(|all| all.get(&known.oid)?.iter().find(|it| is_form(it)).cloned());
+        let cached =
+            FUNCTIONS.with_borrow(|all| all.get(&function.oid)?.iter().find(|compiled| is_form(compiled)).cloned());
         if let Some(cached) = cached
-            && cached.definition.as_ref().is_some_and(|own| is_same_definition(own, known))
+            && cached.definition.as_ref().is_some_and(|definition| is_same_definition(definition, function))
             && cached.has_same_types(frame)
         {
             return Ok(cached);
         }
         let form = FunctionVariant { session, arguments: arguments.to_vec(), collation, trigger };
-        let compiled = Rc::new(CompiledFunction::function(frame, known, form, gives)?);
+        let compiled = Rc::new(CompiledFunction::function(frame, function, form, result_type)?);
         FUNCTIONS.with_borrow_mut(|all| {
             if all.len() >= MAX_FUNCTIONS {
                 all.clear();
             }
-            let forms = all.entry(known.oid).or_default();
-            forms.retain(|it| !is_form(it));
+            let forms = all.entry(function.oid).or_default();
+            forms.retain(|candidate| !is_form(candidate));
             forms.truncate(MAX_FORMS - 1);
             forms.insert(0, Rc::clone(&compiled));
         });
@@ -170,42 +172,44 @@ impl CompiledFunction {
         })
     }
 
-    fn function(frame: &Frame<'_>, known: &Function, form: FunctionVariant, gives: u32) -> Result<Self> {
-        if known.lang != PLPGSQL {
+    fn function(frame: &Frame<'_>, function: &Function, form: FunctionVariant, result_type: u32) -> Result<Self> {
+        if function.lang != PLPGSQL {
             return Err(not_yet("a function in this language"));
         }
-        if matches!(known.rettype, oid::TRIGGER | oid::EVENT_TRIGGER) && form.trigger.is_none() {
+        if matches!(function.rettype, oid::TRIGGER | oid::EVENT_TRIGGER) && form.trigger.is_none() {
             let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, "trigger functions can only be called as triggers");
-            return Err(error.with_context(format!("compilation of PL/pgSQL function \"{}\" near line 1", known.name)));
+            return Err(
+                error.with_context(format!("compilation of PL/pgSQL function \"{}\" near line 1", function.name))
+            );
         }
-        let (runtime, mut parameters) = (frame.runtime(), call_types::parameters(known, &form.arguments)?);
+        let (runtime, mut parameters) = (frame.runtime(), call_types::parameters(function, &form.arguments)?);
         if parameters.is_empty() {
-            parameters.clone_from(&known.argtypes);
+            parameters.clone_from(&function.argtypes);
         }
-        let mode = |at: &usize| known.argmodes.get(*at).copied().unwrap_or(b'i');
+        let mode = |at: &usize| function.argmodes.get(*at).copied().unwrap_or(b'i');
         let inputs = Vec::from_iter((0..parameters.len()).filter(|at| !matches!(mode(at), b'o' | b't')));
         let outputs = Vec::from_iter((0..parameters.len()).filter(|at| parser::is_output(mode(at))));
-        for (at, given) in inputs.iter().zip(&form.arguments) {
+        for (at, argument_type) in inputs.iter().zip(&form.arguments) {
             if types::is_polymorphic(parameters[*at]) {
-                parameters[*at] = *given;
+                parameters[*at] = *argument_type;
             }
         }
         let fields = Vec::from_iter(outputs.iter().enumerate().map(|(number, at)| {
-            let name = known.argnames.get(*at).filter(|name| !name.is_empty()).cloned();
+            let name = function.argnames.get(*at).filter(|name| !name.is_empty()).cloned();
             Field { name: name.unwrap_or_else(|| format!("column{}", number + 1)), oid: parameters[*at], type_mod: -1 }
         }));
-        let has_row = fields.len() > 1 || (known.kind == b'p' && !fields.is_empty());
-        let signature = parser::signature(known, &parameters, gives, options(&runtime));
-        let parsed = CompiledFunction::parse(frame, &known.src, &signature, false)?;
+        let has_row = fields.len() > 1 || (function.kind == b'p' && !fields.is_empty());
+        let signature = parser::signature(function, &parameters, result_type, options(&runtime));
+        let parsed = CompiledFunction::parse(frame, &function.src, &signature, false)?;
         Ok(CompiledFunction {
-            name: runtime.output(oid::REGPROCEDURE, &Value::Oid(known.oid))?.into(),
-            gives,
-            gives_composite: types::is_complex(types::base(gives)),
+            name: runtime.output(oid::REGPROCEDURE, &Value::Oid(function.oid))?.into(),
+            gives: result_type,
+            gives_composite: types::is_complex(types::base(result_type)),
             inputs,
             outputs,
             output_row: has_row.then(|| RowShape::new(oid::RECORD, fields)),
             form,
-            definition: Some(known.clone()),
+            definition: Some(function.clone()),
             ..parsed
         })
     }
@@ -240,9 +244,9 @@ impl CompiledFunction {
 
     /// Returns whether a type is a domain, and the oid of its elements if it is an array, or else 0. Neither can change
     /// while the type exists.
-    pub(super) fn type_structure(&self, of: u32) -> (bool, u32) {
-        if self.last_structure.get().0 != of {
-            self.last_structure.set((of, (types::base(of) != of, types::element(of))));
+    pub(super) fn type_structure(&self, type_oid: u32) -> (bool, u32) {
+        if self.last_structure.get().0 != type_oid {
+            self.last_structure.set((type_oid, (types::base(type_oid) != type_oid, types::element(type_oid))));
         }
         self.last_structure.get().1
     }
@@ -250,13 +254,12 @@ impl CompiledFunction {
     /// Returns the row type of a trigger's table.
     pub(super) fn table_shape(&self, frame: &Frame<'_>, table: &Relation) -> Rc<RowShape> {
         let columns = || table.columns.iter().map(|column| (&column.name, column.ty, column.typmod));
-        let is_current =
-            |shape: &Rc<RowShape>| {
-                (shape.oid, shape.fields.len()) == (table.row_type, table.columns.len())
-                    && shape.fields.iter().zip(columns()).all(|(own, (name, of, type_mod))| {
-                        own.name == *name && (own.oid, own.type_mod) == (of, type_mod)
-                    })
-            };
+        let is_current = |shape: &Rc<RowShape>| {
+            (shape.oid, shape.fields.len()) == (table.row_type, table.columns.len())
+                && shape.fields.iter().zip(columns()).all(|(field, (name, of, type_mod))| {
+                    field.name == *name && (field.oid, field.type_mod) == (of, type_mod)
+                })
+        };
         let mut cached = self.table.borrow_mut();
         let shape = cached.take().filter(is_current).unwrap_or_else(|| {
             let fields = columns().map(|(name, oid, type_mod)| Field { name: name.clone(), oid, type_mod });

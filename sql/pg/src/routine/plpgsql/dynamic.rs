@@ -54,7 +54,9 @@ pub(in crate::routine) struct DynamicQueries(RefCell<Vec<DynamicQuery>>);
 impl DynamicQueries {
     fn get(&self, text: &str, values: &[TypedValue]) -> Option<Rc<Query>> {
         let (all, types) = (self.0.borrow(), || values.iter().map(|typed| &typed.oid));
-        all.iter().find(|(own, of, _)| **own == *text && of.iter().eq(types())).map(|(.., query)| Rc::clone(query))
+        all.iter()
+            .find(|(cached_text, of, _)| **cached_text == *text && of.iter().eq(types()))
+            .map(|(.., query)| Rc::clone(query))
     }
 
     /// Keeps a query, unless it may depend on more than the catalog: on the time, a setting or a user's function.
@@ -218,7 +220,11 @@ fn with_constants(frame: &Frame<'_>, text: &str, values: &[TypedValue]) -> Resul
     let Some(inner) = parsed.as_ref().and_then(|parsed| inner_statement(&parsed.node)) else {
         return Ok(text.to_owned());
     };
-    let arguments = values.iter().map(|it| Argument { oid: it.oid, type_mod: it.type_mod, value: it.value.clone() });
+    let arguments = values.iter().map(|argument| Argument {
+        oid: argument.oid,
+        type_mod: argument.type_mod,
+        value: argument.value.clone(),
+    });
     let (arguments, runtime) = (utility_parameters::numbered(arguments), frame.runtime());
     let text = utility_parameters::substitute(text, inner.clone(), &arguments, &runtime);
     runtime.activate();
@@ -303,7 +309,11 @@ impl FunctionCall<'_, '_> {
             };
             let analyse = |text: &str, types: &[u32]| Query::analyse(self.frame, &parse_one(text)?, types);
             let (_, binding, edits) = self.bind((&query, parse_one(&query)?.node), sql.scope, analyse)?;
-            let typed = |(value, own): (Value, &Parameter)| TypedValue { value, oid: own.oid, type_mod: own.type_mod };
+            let typed = |(value, argument): (Value, &Parameter)| TypedValue {
+                value,
+                oid: argument.oid,
+                type_mod: argument.type_mod,
+            };
             let values = Vec::from_iter(binding.arguments(self)?.into_iter().zip(&binding.parameters).map(typed));
             Ok((edits.apply(text).map_or(Ok(parsed), |text| parse_one(&text))?, values))
         })?;

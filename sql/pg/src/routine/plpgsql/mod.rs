@@ -79,23 +79,23 @@ impl<'a, 'b> FunctionCall<'a, 'b> {
 /// definition list of a call in FROM.
 pub(super) fn function(
     frame: &Frame<'_>,
-    known: &Function,
-    (types, gives): (&[u32], u32),
+    known_function: &Function,
+    (types, result_type): (&[u32], u32),
     arguments: &[Value],
     list: Option<Vec<Field>>,
 ) -> Result<ResultSet> {
-    let collation = collations::of_routine(known.argtypes.len(), types).1;
-    let types = types.get(..known.argtypes.len()).unwrap_or(types);
-    let function = CompiledFunction::of(frame, known, (types, gives), collation, None)?;
+    let collation = collations::of_routine(known_function.argtypes.len(), types).1;
+    let types = types.get(..known_function.argtypes.len()).unwrap_or(types);
+    let function = CompiledFunction::of(frame, known_function, (types, result_type), collation, None)?;
     let mut call = FunctionCall::new(frame, &function, CallResult::of_function(frame, &function, list)?);
     let outputs = function.outputs.iter().map(|id| (*id, Value::Null, oid::RECORD));
     let inputs = function.inputs.iter().zip(arguments).zip(types).map(|((id, value), of)| (*id, value.clone(), *of));
-    for (id, value, given) in outputs.chain(inputs) {
+    for (id, value, value_type) in outputs.chain(inputs) {
         let declared = function.program.variables[id].data_type;
         match declared.class {
             TypeClass::Scalar => call.values[id] = value,
             TypeClass::Composite => call.store(id, TypedValue::new(value, declared.oid))?,
-            TypeClass::Record | TypeClass::Any => call.store(id, TypedValue::new(value, given))?,
+            TypeClass::Record | TypeClass::Any => call.store(id, TypedValue::new(value, value_type))?,
         }
     }
     call.run()
@@ -108,14 +108,18 @@ pub(super) fn inline(frame: &Frame<'_>, code: &str, checks_syntax: bool) -> Resu
 }
 
 /// Runs a trigger function. Returns its row, or `None` for NULL.
-pub(super) fn trigger(frame: &Frame<'_>, known: &Function, event: TriggerCall<'_>) -> Result<Option<Vec<Value>>> {
+pub(super) fn trigger(
+    frame: &Frame<'_>,
+    known_function: &Function,
+    event: TriggerCall<'_>,
+) -> Result<Option<Vec<Value>>> {
     let TriggerCall { trigger, when, level, op, table, schema, mut new, old, system_columns } = event;
     // Generated columns are not computed yet, whatever an earlier trigger has assigned to them.
     if let ("BEFORE", "UPDATE", Some(row)) = (when, op, &mut new) {
         let generated = row.iter_mut().zip(&table.columns).filter(|(_, column)| column.generated != 0);
         generated.for_each(|(value, _)| *value = Value::Null);
     }
-    let function = CompiledFunction::of(frame, known, (&[], oid::TRIGGER), None, Some(trigger.oid))?;
+    let function = CompiledFunction::of(frame, known_function, (&[], oid::TRIGGER), None, Some(trigger.oid))?;
     let shape = function.table_shape(frame, table);
     let mut call = FunctionCall::new(frame, &function, CallResult::of_trigger(Rc::clone(&shape)));
     call.system_columns = &system_columns;
@@ -144,8 +148,8 @@ pub(super) fn trigger(frame: &Frame<'_>, known: &Function, event: TriggerCall<'_
 }
 
 /// Runs the function of an event trigger. `variables` are the values of `TG_EVENT` and `TG_TAG`.
-pub(super) fn event_trigger(frame: &Frame<'_>, known: &Function, variables: [&str; 2]) -> Result<()> {
-    let function = CompiledFunction::of(frame, known, (&[], oid::VOID), None, Some(0))?;
+pub(super) fn event_trigger(frame: &Frame<'_>, known_function: &Function, variables: [&str; 2]) -> Result<()> {
+    let function = CompiledFunction::of(frame, known_function, (&[], oid::VOID), None, Some(0))?;
     let mut call = FunctionCall::new(frame, &function, CallResult::of_function(frame, &function, None)?);
     call.values.iter_mut().zip(variables).for_each(|(variable, value)| *variable = Value::text(value));
     call.run().map(drop)

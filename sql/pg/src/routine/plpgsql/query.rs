@@ -117,8 +117,11 @@ impl Query {
             statement.check_privileges()?;
             PreparedStatement::of_kind(statement, is_dynamic, &frame.runtime())
         };
-        let has_effects = statements.iter().any(|(it, _)| it.is_volatile() || it.calls_users() || it.locks_rows());
-        let reads_catalog = statements.iter().any(|(it, _)| it.relations().into_iter().any(oids::is_system));
+        let has_effects = statements
+            .iter()
+            .any(|(candidate, _)| candidate.is_volatile() || candidate.calls_users() || candidate.locks_rows());
+        let reads_catalog =
+            statements.iter().any(|(candidate, _)| candidate.relations().into_iter().any(oids::is_system));
         let parts = statements.into_iter().map(prepare).collect::<Result<_>>()?;
         Ok(Query { parts, main, columns, kind, has_effects, reads_catalog, tag })
     }
@@ -283,9 +286,9 @@ fn only_literal(parsed: &ParsedStatement) -> Option<String> {
 }
 
 /// Returns whether the input and the output of a type look up an object of the catalog.
-pub(super) fn names_object(of: u32) -> bool {
-    let of = types::base(of);
-    OBJECT_TYPES.contains(&of) || OBJECT_TYPES.contains(&types::base(types::element(of)))
+pub(super) fn names_object(type_oid: u32) -> bool {
+    let base_oid = types::base(type_oid);
+    OBJECT_TYPES.contains(&base_oid) || OBJECT_TYPES.contains(&types::base(types::element(base_oid)))
 }
 
 /// Returns whether a statement may find objects by name or by oid while it runs. So may an SQL function that the
@@ -293,7 +296,7 @@ pub(super) fn names_object(of: u32) -> bool {
 fn looks_up_objects(statement: &Statement) -> bool {
     let catalog = statement.names().catalog();
     let is_lookup = |function: &u32| match (catalog.function(*function), builtin::proc_by_oid(*function)) {
-        (Some(own), _) => own.lang == SQL,
+        (Some(function_row), _) => function_row.lang == SQL,
         (None, Some(row)) => {
             row.volatile != b'i'
                 && (row.argtypes.contains(&oid::OID) || row.name.starts_with("pg_") || row.name.starts_with("has_"))
@@ -422,7 +425,7 @@ impl FunctionCall<'_, '_> {
     #[inline]
     pub(super) fn bound(&self, sql: &Sql) -> Result<Option<Rc<BoundQuery>>> {
         let is_current =
-            |known: &&Rc<BoundQuery>| known.checked.get() == self.frame.generation() && known.binding.fits(self);
+            |query: &&Rc<BoundQuery>| query.checked.get() == self.frame.generation() && query.binding.fits(self);
         let last = self.function.queries[sql.id].borrow().first().filter(is_current).cloned();
         if last.is_some() { Ok(last) } else { self.revalidated(sql) }
     }
@@ -483,9 +486,9 @@ impl FunctionCall<'_, '_> {
 
     /// Computes an expression as the integer type `of`, if the shortcut for integers can.
     #[inline]
-    pub(super) fn integer_of(&self, bound: &BoundQuery, of: u32) -> Option<Value> {
+    pub(super) fn integer_of(&self, bound: &BoundQuery, type_oid: u32) -> Option<Value> {
         let arithmetic = bound.arithmetic.as_ref().filter(|_| !matches!(bound.simple, Some((_, oid::BOOL, _))))?;
-        fast_path::integer(arithmetic.value(self, &bound.binding)?, of)
+        fast_path::integer(arithmetic.value(self, &bound.binding)?, type_oid)
     }
 
     /// Evaluates a condition. NULL counts as false.

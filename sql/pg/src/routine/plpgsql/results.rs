@@ -102,7 +102,7 @@ impl CallResult {
         let is_bare = !function.is_set && list.as_ref().is_some_and(|list| list.len() == 1);
         let expected = match function.gives {
             oid::RECORD => function.output_row.clone().or_else(|| list.map(|list| RowShape::new(oid::RECORD, list))),
-            gives if function.gives_composite => Some(RowShape::of_type(frame, gives)?),
+            result_type if function.gives_composite => Some(RowShape::of_type(frame, result_type)?),
             _ => None,
         };
         let values = if function.is_set { ResultSet::spilling(frame) } else { ResultSet::default() };
@@ -157,11 +157,11 @@ impl FunctionCall<'_, '_> {
 
     /// Converts a value to the type of the result. The fields of a row must have exactly the expected types.
     fn converted(&self, typed: TypedValue) -> Result<Value> {
-        let (frame, gives) = (self.frame, self.function.gives);
+        let (frame, result_type) = (self.frame, self.function.gives);
         self.check_is_row(&typed)?;
         match (typed, &self.results.expected) {
             (TypedValue { value: Value::Record(row), oid: of, .. }, Some(expected)) => {
-                let message = match gives {
+                let message = match result_type {
                     oid::TRIGGER => "returned row structure does not match the structure of the triggering table",
                     _ => "returned record type does not match expected record type",
                 };
@@ -170,11 +170,15 @@ impl FunctionCall<'_, '_> {
                     true => Value::Record(row),
                     false => expected.cast_row(frame, TypedValue::fields(*row))?,
                 };
-                if gives == oid::TRIGGER { Ok(row) } else { cast(frame, TypedValue::new(row, expected.oid), gives, -1) }
+                if result_type == oid::TRIGGER {
+                    Ok(row)
+                } else {
+                    cast(frame, TypedValue::new(row, expected.oid), result_type, -1)
+                }
             }
-            _ if gives == oid::TRIGGER => Ok(Value::Null),
-            _ if gives == oid::VOID => Ok(Value::Text(String::new())),
-            (typed, _) => cast(frame, typed, gives, -1),
+            _ if result_type == oid::TRIGGER => Ok(Value::Null),
+            _ if result_type == oid::VOID => Ok(Value::Text(String::new())),
+            (typed, _) => cast(frame, typed, result_type, -1),
         }
     }
 
@@ -205,18 +209,18 @@ impl FunctionCall<'_, '_> {
     /// Runs RETURN QUERY. The rows go straight from the executor into the result, unless they need a cast.
     pub(super) fn add_query(&mut self, command: &Command<'_, TypedValue>) -> Result<u64> {
         let (source, (mode, text)) = (self.source(command, RowConsumer::ReturnQuery)?, text_of(command));
-        let (frame, gives, is_row) = (self.frame, self.function.gives, self.results.is_row);
+        let (frame, result_type, is_row) = (self.frame, self.function.gives, self.results.is_row);
         let returned = source.columns().ok_or_else(|| Error::internal("RETURN QUERY without rows"))?;
         let expected = match &self.results.expected {
             Some(expected) => Rc::clone(expected),
             None if is_row => Rc::clone(&returned),
-            None => RowShape::new(gives, vec![Field { name: String::new(), oid: gives, type_mod: -1 }]),
+            None => RowShape::new(result_type, vec![Field { name: String::new(), oid: result_type, type_mod: -1 }]),
         };
         in_sql(mode, text, || {
             let types = Vec::from_iter(returned.fields.iter().map(|field| field.oid));
             check_types(&types, &expected.fields, "structure of query does not match function result type")?;
             let mut pairs = returned.fields.iter().zip(&expected.fields);
-            if expected.oid == gives && pairs.all(|(from, to)| to.type_mod < 0 || to.type_mod == from.type_mod) {
+            if expected.oid == result_type && pairs.all(|(from, to)| to.type_mod < 0 || to.type_mod == from.type_mod) {
                 let values = &mut self.results.values;
                 return source.run(frame, None, &mut |mut row: Vec<Value>| {
                     values.push(if is_row { expected.row(row) } else { row.pop().unwrap_or(Value::Null) })

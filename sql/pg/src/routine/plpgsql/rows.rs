@@ -120,7 +120,8 @@ impl FunctionCall<'_, '_> {
         let writes = matches!(&source, RowSource::Query(query, _) if query.kind == CommandKind::Write);
         // A system table shows the catalog of the moment when it is read, which the loop's body may change.
         let rows = if let (RowSource::Query(query, parameters), Some(session)) = (&source, runtime.host().statements())
-            && let Some(prepared) = query.single().filter(|it| it.expressions.is_none() && !query.reads_catalog)
+            && let Some(prepared) =
+                query.single().filter(|statement| statement.expressions.is_none() && !query.reads_catalog)
         {
             let name = in_sql(mode, text, || session.open_loop(&prepared.nested, parameters, runtime.call_scope()))?;
             frame.refresh()?;
@@ -215,7 +216,7 @@ impl FunctionCall<'_, '_> {
         if let Some(destination) = destination {
             let statement = session.cursor_statement(name)?;
             let shape = match self.fetched.take() {
-                Some((known, shape)) if Arc::ptr_eq(&known, &statement) => shape,
+                Some((cached, shape)) if Arc::ptr_eq(&cached, &statement) => shape,
                 _ => RowShape::of_result((*statement).as_ref()),
             };
             self.store_row(destination, &shape, if count == 0 { shape.nulls() } else { values })?;

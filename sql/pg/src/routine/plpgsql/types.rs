@@ -68,16 +68,18 @@ impl RowShape {
     pub(super) fn of_result(statement: &Statement) -> Rc<Self> {
         let field = |column: Column| Field { name: column.name, oid: column.oid, type_mod: column.type_mod };
         let fields = Vec::from_iter(statement.columns().into_iter().map(field));
-        let collations = (0..fields.len()).map(|at| statement.collation(at).map_or(0, |own| own.oid)).collect();
+        let collations =
+            (0..fields.len()).map(|at| statement.collation(at).map_or(0, |collation| collation.oid)).collect();
         RowShape::collated(oid::RECORD, fields, collations)
     }
 
     /// Returns the shape of the row type `of`, whose fields are the columns of `relation`.
-    pub(super) fn of_relation(frame: &Frame<'_>, (of, relation): (u32, u32), fields: Vec<Field>) -> Rc<Self> {
+    pub(super) fn of_relation(frame: &Frame<'_>, (type_oid, relation): (u32, u32), fields: Vec<Field>) -> Rc<Self> {
         let view = frame.view();
         let collation = |(at, field): (usize, &Field)| view.names.column_collation((relation, at), field.oid);
-        let collations = fields.iter().enumerate().map(|it| collation(it).map_or(0, |own| own.oid)).collect();
-        RowShape::collated(of, fields, collations)
+        let collations =
+            fields.iter().enumerate().map(|field| collation(field).map_or(0, |collation| collation.oid)).collect();
+        RowShape::collated(type_oid, fields, collations)
     }
 
     /// Returns the shape of a variable of a composite type. That of a system table's row is a `record` whose modifier
@@ -92,8 +94,8 @@ impl RowShape {
     }
 
     /// Returns the shape of a row of the type `of`. Fields without a name are `f1`, `f2` and so on.
-    pub(super) fn of_row(frame: &Frame<'_>, of: u32, row: &Record) -> Result<Rc<Self>> {
-        let named = if of == oid::RECORD { None } else { Some(RowShape::of_type(frame, of)?) };
+    pub(super) fn of_row(frame: &Frame<'_>, type_oid: u32, row: &Record) -> Result<Rc<Self>> {
+        let named = if type_oid == oid::RECORD { None } else { Some(RowShape::of_type(frame, type_oid)?) };
         if let Some(named) = named.filter(|named| named.fields.len() == row.values.len()) {
             return Ok(named);
         }
@@ -106,17 +108,17 @@ impl RowShape {
     }
 
     /// Returns the shape of a composite type, or of a domain over one.
-    pub(super) fn of_type(frame: &Frame<'_>, of: u32) -> Result<Rc<Self>> {
+    pub(super) fn of_type(frame: &Frame<'_>, type_oid: u32) -> Result<Rc<Self>> {
         let view = frame.view();
-        if let Some(known) = view.types.shapes.borrow().get(&of) {
-            return Ok(Rc::clone(known));
+        if let Some(cached) = view.types.shapes.borrow().get(&type_oid) {
+            return Ok(Rc::clone(cached));
         }
-        let base = types::base(of);
-        let unknown = || Error::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {of} does not exist"));
+        let base = types::base(type_oid);
+        let unknown = || Error::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {type_oid} does not exist"));
         let fields = rupg_analyze::row_type_fields(&*frame.runtime(), base).ok_or_else(unknown)?;
         let fields = fields.into_iter().map(|(name, oid, type_mod)| Field { name, oid, type_mod }).collect();
         let shape = RowShape::of_relation(frame, (base, types::row(base).map_or(0, |row| row.relid)), fields);
-        view.types.shapes.borrow_mut().insert(of, Rc::clone(&shape));
+        view.types.shapes.borrow_mut().insert(type_oid, Rc::clone(&shape));
         Ok(shape)
     }
 
@@ -219,13 +221,13 @@ fn convert(frame: &Frame<'_>, typed: TypedValue, to: u32, type_mod: i32) -> Resu
 
 fn cast_expression(frame: &Frame<'_>, key: CastKey) -> Option<Scalar> {
     let (view, (from, to, type_mod)) = (frame.view(), key);
-    if let Some(known) = view.types.casts.borrow().get(&key) {
-        return known.clone();
+    if let Some(cast) = view.types.casts.borrow().get(&key) {
+        return cast.clone();
     }
     let runtime = frame.runtime();
     let query = rupg_analyze::plpgsql_cast(&*runtime, (from, -1), to, type_mod);
     let statement = query.and_then(|query| Statement::of_function(query, &Authorship::User, &runtime)).ok();
-    let expression = statement.and_then(|it| Some(Scalar::new(it.query().targets.first()?.expr.clone())));
+    let expression = statement.and_then(|statement| Some(Scalar::new(statement.query().targets.first()?.expr.clone())));
     view.types.casts.borrow_mut().insert(key, expression.clone());
     expression
 }

@@ -114,8 +114,8 @@ impl FunctionCall<'_, '_> {
                 (cast(frame, TypedValue { value, ..typed }, declared.oid, -1)?, Some(shape))
             }
             (TypeClass::Any, value) => {
-                let known = self.shapes[id].clone().filter(|shape| shape.oid == typed.oid);
-                (value, known.or_else(|| Some(RowShape::new(typed.oid, Vec::new()))))
+                let current_shape = self.shapes[id].clone().filter(|shape| shape.oid == typed.oid);
+                (value, current_shape.or_else(|| Some(RowShape::new(typed.oid, Vec::new()))))
             }
             (TypeClass::Record, Value::Null) => (Value::Null, None),
             (TypeClass::Record, Value::Record(row)) => {
@@ -123,7 +123,7 @@ impl FunctionCall<'_, '_> {
                 (shape.row(row.values), Some(shape))
             }
             (TypeClass::Record, value)
-                if let Some(shape) = self.shapes[id].clone().filter(|it| it.oid != oid::RECORD) =>
+                if let Some(shape) = self.shapes[id].clone().filter(|candidate| candidate.oid != oid::RECORD) =>
             {
                 (cast(frame, TypedValue { value, ..typed }, shape.oid, -1)?, Some(shape))
             }
@@ -250,13 +250,15 @@ impl FunctionCall<'_, '_> {
         let declared = self.function.program.variables[target.variable].data_type;
         let of = match &target.path[..] {
             [] if declared.class == TypeClass::Scalar => Some((declared.oid, declared.modifier)),
-            [Step::Field(name)] if declared.is_row() => {
-                self.field(target.variable, name).map(|(it, at)| Some((it.fields[at].oid, it.fields[at].type_mod)))?
-            }
+            [Step::Field(name)] if declared.is_row() => self
+                .field(target.variable, name)
+                .map(|(shape, at)| Some((shape.fields[at].oid, shape.fields[at].type_mod)))?,
             _ => None,
         };
-        let Some(((text, known), of)) = bound.literal.as_ref().zip(of) else { return self.value_of_query(sql, bound) };
-        if let Some(value) = known.get() {
+        let Some(((text, literal_type), of)) = bound.literal.as_ref().zip(of) else {
+            return self.value_of_query(sql, bound);
+        };
+        if let Some(value) = literal_type.get() {
             return Ok(value.clone());
         }
         let locate = |error: Error| {
@@ -265,7 +267,7 @@ impl FunctionCall<'_, '_> {
         };
         let value = in_sql(sql.mode, &sql.text, || read_literal(self.frame, text, of).map_err(locate))?;
         // The name of an object is read each time, because the object may be dropped and created again.
-        Ok(if names_object(of.0) { value } else { known.get_or_init(|| value).clone() })
+        Ok(if names_object(of.0) { value } else { literal_type.get_or_init(|| value).clone() })
     }
 
     fn subscript(&self, expression: &Sql) -> Result<i32> {
@@ -324,7 +326,7 @@ impl FunctionCall<'_, '_> {
             let name = types::name(old.oid);
             return Err(mismatch(format!("cannot subscript type {name} because it does not support subscripting")));
         }
-        let constant = |value: Value, of: u32| Expr::new(ExprKind::Const(value), of);
+        let constant = |value: Value, type_oid: u32| Expr::new(ExprKind::Const(value), type_oid);
         let bound = |bound: &Option<Sql>| -> Result<Option<Expr>> {
             let index = bound.as_ref().map(|bound| self.subscript(bound)).transpose()?;
             Ok(index.map(|index| constant(Value::Int4(index), oid::INT4)))
@@ -341,8 +343,8 @@ impl FunctionCall<'_, '_> {
         let is_slice = subscripts.iter().any(|subscript| subscript.is_slice);
         let (container, part) = (constant(old.value, old.oid), if is_slice { old.oid } else { element });
         let mut access = rupg_analyze::Subscript { container, upper, lower: is_slice.then_some(lower), assign: None };
-        let evaluate = |access: rupg_analyze::Subscript, of: u32| {
-            let expression = Scalar::new(Expr::new(ExprKind::Subscript(Box::new(access)), of));
+        let evaluate = |access: rupg_analyze::Subscript, type_oid: u32| {
+            let expression = Scalar::new(Expr::new(ExprKind::Subscript(Box::new(access)), type_oid));
             expression.eval(&mut RowEnvironment::new(&[], &[], &self.frame.runtime()))
         };
         let value = if rest.is_empty() { Value::Null } else { evaluate(access.clone(), part)? };
@@ -383,13 +385,13 @@ impl FunctionCall<'_, '_> {
         };
         let declared = self.function.program.variables[id].data_type;
         if declared.class == TypeClass::Composite {
-            let own = RowShape::of_variable(self.frame, declared)?;
-            self.check_width(shape.fields.len(), own.fields.len())?;
-            let row = own.cast_row(self.frame, shape.typed(values))?;
-            if own.oid != declared.oid {
-                return self.store(id, TypedValue::new(row, own.oid));
+            let declared_shape = RowShape::of_variable(self.frame, declared)?;
+            self.check_width(shape.fields.len(), declared_shape.fields.len())?;
+            let row = declared_shape.cast_row(self.frame, shape.typed(values))?;
+            if declared_shape.oid != declared.oid {
+                return self.store(id, TypedValue::new(row, declared_shape.oid));
             }
-            (self.values[id], self.shapes[id]) = (row, Some(own));
+            (self.values[id], self.shapes[id]) = (row, Some(declared_shape));
             return Ok(());
         }
         match &mut self.values[id] {
@@ -447,13 +449,18 @@ impl FunctionCall<'_, '_> {
         slice: usize,
         destination: &Destination,
     ) -> Result<Vec<TypedValue>> {
-        let (of, type_mod) = types::base_typmod(typed.oid, typed.type_mod);
+        let (base_oid, type_mod) = types::base_typmod(typed.oid, typed.type_mod);
         let array = match typed.value {
             Value::Array(array) => *array,
             Value::Null => {
                 return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "FOREACH expression must not be null"));
             }
-            _ => return Err(mismatch(format!("FOREACH expression must yield an array, not type {}", types::name(of)))),
+            _ => {
+                return Err(mismatch(format!(
+                    "FOREACH expression must yield an array, not type {}",
+                    types::name(base_oid)
+                )));
+            }
         };
         let Some(outer) = array.dims.len().checked_sub(slice) else {
             let message = format!("slice dimension ({slice}) is out of the valid range 0..{}", array.dims.len());
@@ -471,11 +478,11 @@ impl FunctionCall<'_, '_> {
         };
         match (slice, types::element(variable)) {
             (0, 0) => {
-                let oid = types::element(of);
+                let oid = types::element(base_oid);
                 Ok(array
                     .values
                     .into_iter()
-                    .map(|it| TypedValue { value: it.unwrap_or(Value::Null), oid, type_mod })
+                    .map(|element| TypedValue { value: element.unwrap_or(Value::Null), oid, type_mod })
                     .collect())
             }
             (0, _) => Err(mismatch("FOREACH loop variable must not be of an array type")),
@@ -485,7 +492,7 @@ impl FunctionCall<'_, '_> {
                 let length = dims.iter().map(|dimension| dimension.len as usize).product::<usize>();
                 let part = |values: &[Option<Value>]| Array { dims: dims.to_vec(), values: values.to_vec() };
                 let parts = array.values.chunks(length.max(1)).map(|values| Value::Array(Box::new(part(values))));
-                Ok(parts.map(|value| TypedValue { value, oid: of, type_mod }).collect())
+                Ok(parts.map(|value| TypedValue { value, oid: base_oid, type_mod }).collect())
             }
         }
     }

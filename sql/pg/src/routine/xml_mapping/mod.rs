@@ -193,8 +193,8 @@ impl XmlMapping<'_, '_> {
             match (self.namespace, schema) {
                 ("", None) => {}
                 ("", Some(_)) => out.push_str(" xsi:noNamespaceSchemaLocation=\"#\""),
-                (own, None) => _ = write!(out, " xmlns=\"{own}\""),
-                (own, Some(_)) => _ = write!(out, " xmlns=\"{own}\" xsi:schemaLocation=\"{own} #\""),
+                (namespace, None) => _ = write!(out, " xmlns=\"{namespace}\""),
+                (namespace, Some(_)) => _ = write!(out, " xmlns=\"{namespace}\" xsi:schemaLocation=\"{namespace} #\""),
             }
         }
         out.push_str(">\n");

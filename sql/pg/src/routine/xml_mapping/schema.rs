@@ -55,9 +55,9 @@ pub(super) fn of_schema(mapping: &XmlMapping<'_, '_>, name: &str, tables: &[Rela
     let (group, kind, occurs) =
         if mapping.is_forest { ("sequence", "RowType", REPEATED) } else { ("all", "TableType", "") };
     let member = |table: &Relation| member(&table.name, &type_name(mapping, kind, &[name, &table.name]), occurs);
-    let own = type_name(mapping, "SchemaType", &[name]);
-    writer.complex_type(&own, group, tables.iter().map(member));
-    Ok(writer.finish(name, &own))
+    let schema_type = type_name(mapping, "SchemaType", &[name]);
+    writer.complex_type(&schema_type, group, tables.iter().map(member));
+    Ok(writer.finish(name, &schema_type))
 }
 
 /// Describes the session's database.
@@ -67,9 +67,9 @@ pub(super) fn of_database(mapping: &XmlMapping<'_, '_>) -> Result<String> {
     tables.sort_unstable();
     let mut writer = SchemaWriter::new(mapping, &columns_of(mapping, &tables)?)?;
     let member = |schema: &String| member(schema, &type_name(mapping, "SchemaType", &[schema]), "");
-    let own = type_name(mapping, "CatalogType", &[]);
-    writer.complex_type(&own, "all", mapping.schemas()?.iter().map(member));
-    Ok(writer.finish(Session::database(mapping.runtime), &own))
+    let catalog_type = type_name(mapping, "CatalogType", &[]);
+    writer.complex_type(&catalog_type, "all", mapping.schemas()?.iter().map(member));
+    Ok(writer.finish(Session::database(mapping.runtime), &catalog_type))
 }
 
 /// Returns the name and the type of each column of these tables, in their order.
@@ -94,12 +94,12 @@ fn member(name: &str, of: &str, attributes: &str) -> String {
 }
 
 /// Returns the XML Schema type that a built-in type restricts, and the facets. `None` for a type without one.
-fn restriction(of: u32, shows_hex: bool) -> Option<(&'static str, String)> {
+fn restriction(type_oid: u32, shows_hex: bool) -> Option<(&'static str, String)> {
     let range = |max: i64| {
         format!("\n    <xsd:maxInclusive value=\"{max}\"/>\n    <xsd:minInclusive value=\"{}\"/>\n  ", -max - 1)
     };
     let pattern = |parts: &[&str]| format!("\n    <xsd:pattern value=\"{}\"/>\n  ", parts.concat());
-    Some(match of {
+    Some(match type_oid {
         oid::BPCHAR | oid::VARCHAR | oid::TEXT => ("string", "\n  ".to_owned()),
         oid::BYTEA => (if shows_hex { "hexBinary" } else { "base64Binary" }, "\n  ".to_owned()),
         oid::INT2 => ("short", range(i16::MAX.into())),
@@ -137,10 +137,10 @@ impl<'m> SchemaWriter<'m> {
             _ = write!(out, "\n    targetNamespace=\"{}\"\n    elementFormDefault=\"qualified\"", mapping.namespace);
         }
         let mut writer = SchemaWriter { mapping, types: rows.iter().map(sql_type).collect(), out: out + ">\n\n" };
-        let own = Vec::from_iter(columns.iter().map(|(_, of)| *of));
-        let bases = Vec::from_iter(own.iter().filter_map(|of| Some(writer.base_of(*of)?.0)));
+        let column_types = Vec::from_iter(columns.iter().map(|(_, of)| *of));
+        let bases = Vec::from_iter(column_types.iter().filter_map(|of| Some(writer.base_of(*of)?.0)));
         let mut defined = Vec::new();
-        for of in own.into_iter().chain(bases) {
+        for of in column_types.into_iter().chain(bases) {
             if !defined.contains(&of) {
                 defined.push(of);
                 writer.simple_type(of)?;
@@ -150,15 +150,15 @@ impl<'m> SchemaWriter<'m> {
     }
 
     /// For a domain, returns the oid and the modifier of the first type below it that is no domain.
-    fn base_of(&self, of: u32) -> Option<(u32, i32)> {
-        let below = |of: u32| self.types.get(&of)?.base;
-        std::iter::successors(below(of), |(base, _)| below(*base)).last()
+    fn base_of(&self, type_oid: u32) -> Option<(u32, i32)> {
+        let below = |type_oid: u32| self.types.get(&type_oid)?.base;
+        std::iter::successors(below(type_oid), |(base, _)| below(*base)).last()
     }
 
     /// Returns the XML name of an SQL type.
-    fn name_of(&self, of: u32, modifier: i32) -> Result<String> {
+    fn name_of(&self, type_oid: u32, modifier: i32) -> Result<String> {
         let length = modifier - LENGTH_HEADER;
-        let (name, parameters) = match of {
+        let (name, parameters) = match type_oid {
             oid::BPCHAR => ("CHAR", vec![length]),
             oid::VARCHAR => ("VARCHAR", vec![length]),
             oid::NUMERIC => ("NUMERIC", vec![(length >> 16) & 0xffff, length & 0xffff]),
@@ -175,8 +175,10 @@ impl<'m> SchemaWriter<'m> {
             oid::DATE => ("DATE", Vec::new()),
             oid::XML => ("XML", Vec::new()),
             _ => {
-                let row =
-                    self.types.get(&of).ok_or_else(|| Error::internal(format!("cache lookup failed for type {of}")))?;
+                let row = self
+                    .types
+                    .get(&type_oid)
+                    .ok_or_else(|| Error::internal(format!("cache lookup failed for type {type_oid}")))?;
                 let kind = if row.base.is_some() { "Domain" } else { "UDT" };
                 return Ok(type_name(self.mapping, kind, &[&row.schema, &row.name]));
             }
@@ -185,18 +187,18 @@ impl<'m> SchemaWriter<'m> {
         Ok(parameters.fold(name.to_owned(), |whole, parameter| format!("{whole}_{parameter}")))
     }
 
-    fn simple_type(&mut self, of: u32) -> Result<()> {
-        if of == oid::XML {
+    fn simple_type(&mut self, type_oid: u32) -> Result<()> {
+        if type_oid == oid::XML {
             _ = writeln!(self.out, "{ANY_CONTENT}");
             return Ok(());
         }
         let shows_hex = self.mapping.runtime.setting("xmlbinary").as_deref() == Some("hex");
-        let content = match (restriction(of, shows_hex), self.base_of(of)) {
+        let content = match (restriction(type_oid, shows_hex), self.base_of(type_oid)) {
             (Some((base, facets)), _) => format!("  <xsd:restriction base=\"xsd:{base}\">{facets}</xsd:restriction>\n"),
             (_, Some((base, modifier))) => format!("  <xsd:restriction base=\"{}\"/>\n", self.name_of(base, modifier)?),
             _ => String::new(),
         };
-        let name = self.name_of(of, -1)?;
+        let name = self.name_of(type_oid, -1)?;
         _ = writeln!(self.out, "<xsd:simpleType name=\"{name}\">\n{content}</xsd:simpleType>\n");
         Ok(())
     }
@@ -212,7 +214,7 @@ impl<'m> SchemaWriter<'m> {
     fn rows(mut self, columns: &[(String, u32)], table: Option<&Relation>) -> Result<String> {
         let mapping = self.mapping;
         let [row_type, table_type] = ["RowType", "TableType"].map(|kind| {
-            table.map_or_else(|| kind.to_owned(), |own| type_name(mapping, kind, &[&own.schema, &own.name]))
+            table.map_or_else(|| kind.to_owned(), |table| type_name(mapping, kind, &[&table.schema, &table.name]))
         });
         let nulls = if mapping.shows_nulls { "nillable=\"true\"" } else { "minOccurs=\"0\"" };
         let mut members = Vec::new();

@@ -77,7 +77,7 @@ impl<'a> Clause<'a> {
         let key = keys.iter().position(|key| is_same(key, subject) && [class, other] == [order_class(key.ty); 2])?;
         let values: Vec<&Value> = match &array.kind {
             ExprKind::Const(Value::Array(list)) => {
-                list.values.iter().map(|own| own.as_ref().unwrap_or(&NULL)).collect()
+                list.values.iter().map(|element| element.as_ref().unwrap_or(&NULL)).collect()
             }
             ExprKind::Array { multidims: false, elements, .. } => {
                 elements.iter().map(Expr::as_const).collect::<Option<_>>()?

@@ -67,7 +67,8 @@ impl<'a> Model<'a> {
         let (mut rest, mut share) = (clauses.to_vec(), 1.0);
         if combines && clauses.len() > 1 {
             while let Some((member, covered)) = self.take_covered(&mut rest) {
-                let passes = |own: &Combination| covered.iter().all(|clause| member.matches(clause, own));
+                let passes =
+                    |combination: &Combination| covered.iter().all(|clause| member.matches(clause, combination));
                 share *= member.corrected(self.all(&covered, false), passes);
             }
             share *= self.take_dependent(&mut rest);
@@ -75,15 +76,15 @@ impl<'a> Model<'a> {
         // For each key with inequalities: the shares that its tightest lower and upper bounds let pass.
         let mut ranges = BTreeMap::<usize, [Option<f64>; 2]>::new();
         for clause in rest {
-            let own = self.one(clause, combines);
+            let selectivity = self.one(clause, combines);
             match clause {
                 Clause::Compare(key, test)
                     if test.values.len() == 1 && test.strategy.is_lower_bound() != test.strategy.is_upper_bound() =>
                 {
                     let side = &mut ranges.entry(*key).or_default()[usize::from(test.strategy.is_upper_bound())];
-                    *side = Some(side.map_or(own, |known| known.min(own)));
+                    *side = Some(side.map_or(selectivity, |lowest| lowest.min(selectivity)));
                 }
-                _ => share *= own,
+                _ => share *= selectivity,
             }
         }
         let range = |(key, sides): (usize, [Option<f64>; 2])| match sides {
@@ -94,14 +95,16 @@ impl<'a> Model<'a> {
     }
 
     fn null_share(&self, key: usize) -> f64 {
-        self.table.key_model(key).map_or(0.0, |own| own.distribution.null_share)
+        self.table.key_model(key).map_or(0.0, |model| model.distribution.null_share)
     }
 
     fn one(&self, clause: &Clause, combines: bool) -> f64 {
         let model = |key: &usize| self.table.key_model(*key);
         match clause {
-            Clause::Compare(key, test) => model(key).map_or(1.0, |own| own.selectivity(test)),
-            Clause::EqualsUnknown(key, count) => model(key).map_or(1.0, |own| (count * own.unknown_value()).min(1.0)),
+            Clause::Compare(key, test) => model(key).map_or(1.0, |key_model| key_model.selectivity(test)),
+            Clause::EqualsUnknown(key, count) => {
+                model(key).map_or(1.0, |key_model| (count * key_model.unknown_value()).min(1.0))
+            }
             Clause::IsNull(key, true) => self.null_share(*key),
             Clause::IsNull(key, false) => 1.0 - self.null_share(*key),
             Clause::And(parts) => self.all(&Vec::from_iter(parts), combines),
@@ -118,11 +121,12 @@ impl<'a> Model<'a> {
             let (mut independent, mut union) = (0.0, 0.0_f64);
             for (at, arm) in covered.iter().enumerate() {
                 let simple = self.one(arm, false);
-                let passes = |own: &Combination| member.matches(arm, own);
-                let own = if arm.keys().len() > 1 { member.corrected(simple, passes) } else { simple };
-                let is_shared =
-                    |own: &Combination| passes(own) && covered[..at].iter().any(|earlier| member.matches(earlier, own));
-                union = (union + own - member.corrected(independent * simple, is_shared)).clamp(0.0, 1.0);
+                let passes = |combination: &Combination| member.matches(arm, combination);
+                let arm_selectivity = if arm.keys().len() > 1 { member.corrected(simple, passes) } else { simple };
+                let is_shared = |combination: &Combination| {
+                    passes(combination) && covered[..at].iter().any(|earlier| member.matches(earlier, combination))
+                };
+                union = (union + arm_selectivity - member.corrected(independent * simple, is_shared)).clamp(0.0, 1.0);
                 independent = either(independent, simple);
             }
             share = either(share, union);
@@ -134,7 +138,10 @@ impl<'a> Model<'a> {
     /// the clauses that it covers.
     fn take_covered<'c, 'e>(&self, clauses: &mut Vec<&'c Clause<'e>>) -> Option<(&'a Member, Vec<&'c Clause<'e>>)> {
         let covered_keys = |member: &Member| {
-            BTreeSet::from_iter(clauses.iter().filter(|own| member.covers(own)).flat_map(|own| own.keys())).len()
+            BTreeSet::from_iter(
+                clauses.iter().filter(|candidate| member.covers(candidate)).flat_map(|clause| clause.keys()),
+            )
+            .len()
         };
         let lists = self.table.members.iter().filter(|member| !member.statistics.data.common.is_empty());
         let candidates = lists.map(|member| (covered_keys(member), member)).filter(|(count, _)| *count > 1);
@@ -147,13 +154,15 @@ impl<'a> Model<'a> {
         let mut chosen = Vec::new();
         loop {
             let all = self.table.members.iter().flat_map(|member| {
-                member.statistics.data.dependencies.iter().filter_map(move |own| {
-                    let (dependent, degree) = (*member.keys.get(own.dependent as usize)?, own.degree);
-                    Some(KeyDependency { determinant: member.table_keys(&own.determinant), dependent, degree })
+                member.statistics.data.dependencies.iter().filter_map(move |dependency| {
+                    let (dependent, degree) = (*member.keys.get(dependency.dependent as usize)?, dependency.degree);
+                    Some(KeyDependency { determinant: member.table_keys(&dependency.determinant), dependent, degree })
                 })
             });
             let strongest = all
-                .filter(|own| own.determinant.iter().chain([&own.dependent]).all(|key| keys.contains(key)))
+                .filter(|dependency| {
+                    dependency.determinant.iter().chain([&dependency.dependent]).all(|key| keys.contains(key))
+                })
                 .max_by(|a, b| a.determinant.len().cmp(&b.determinant.len()).then(a.degree.total_cmp(&b.degree)));
             let Some(strongest) = strongest else { return chosen };
             keys.remove(&strongest.dependent);
@@ -165,17 +174,21 @@ impl<'a> Model<'a> {
     fn take_dependent(&self, clauses: &mut Vec<&Clause>) -> f64 {
         let dependencies = self.dependencies(clauses.iter().filter_map(|clause| clause.equated_key()).collect());
         let mut shares = BTreeMap::new();
-        for key in dependencies.iter().flat_map(|own| own.determinant.iter().chain([&own.dependent])) {
+        for key in
+            dependencies.iter().flat_map(|dependency| dependency.determinant.iter().chain([&dependency.dependent]))
+        {
             shares.entry(*key).or_insert_with(|| {
-                let own = Vec::from_iter(clauses.extract_if(.., |clause| clause.equated_key() == Some(*key)));
-                self.all(&own, false)
+                let key_clauses = Vec::from_iter(clauses.extract_if(.., |clause| clause.equated_key() == Some(*key)));
+                self.all(&key_clauses, false)
             });
         }
         // Replace the share of each dependent key by its share among the rows that pass the tests of its determinant.
         for KeyDependency { determinant, dependent, degree } in dependencies.iter().rev() {
-            let (given, own) = (determinant.iter().map(|key| shares[key]).product::<f64>(), shares[dependent]);
-            let if_determined = if given <= own { 1.0 } else { own / given };
-            shares.insert(*dependent, degree * if_determined + (1.0 - degree) * own);
+            let (determinant_share, dependent_share) =
+                (determinant.iter().map(|key| shares[key]).product::<f64>(), shares[dependent]);
+            let if_determined =
+                if determinant_share <= dependent_share { 1.0 } else { dependent_share / determinant_share };
+            shares.insert(*dependent, degree * if_determined + (1.0 - degree) * dependent_share);
         }
         shares.values().product()
     }

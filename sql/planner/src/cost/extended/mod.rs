@@ -29,7 +29,7 @@ struct Member {
 impl Member {
     /// Returns the position within the object of the table's key `key`.
     fn position(&self, key: usize) -> Option<usize> {
-        self.keys.iter().position(|own| *own == key)
+        self.keys.iter().position(|candidate| *candidate == key)
     }
 
     /// Converts positions within the object to the table's keys.
@@ -88,9 +88,10 @@ impl ExtendedEstimate {
     /// Returns whether a key is an expression, or belongs to an object with dependencies or common combinations. For
     /// any other key, the table's sample gives better estimates.
     fn has_selectivity_data(&self, key: usize) -> bool {
-        let mut data = self.members.iter().filter(|own| own.keys.contains(&key)).map(|own| &own.statistics.data);
+        let mut data =
+            self.members.iter().filter(|member| member.keys.contains(&key)).map(|member| &member.statistics.data);
         pg::eval::as_column(&self.keys[key]).is_none()
-            || data.any(|own| !own.dependencies.is_empty() || !own.common.is_empty())
+            || data.any(|data| !data.dependencies.is_empty() || !data.common.is_empty())
     }
 
     /// Returns the fraction of rows that satisfy all conditions. `by_sample` estimates those that test no key.
@@ -127,19 +128,24 @@ impl ExtendedEstimate {
         let is_expression = |key: &&usize| pg::eval::as_column(&self.keys[**key]).is_none();
         let mut factors = Vec::new();
         loop {
-            let is_grouped = |key: &usize| keys.iter().any(|own| own.key == Some(*key));
+            let is_grouped = |key: &usize| keys.iter().any(|candidate| candidate.key == Some(*key));
             let counts = self.members.iter().flat_map(|member| {
-                member.statistics.data.distinct.iter().map(move |own| (member.table_keys(&own.keys), own.count))
+                member
+                    .statistics
+                    .data
+                    .distinct
+                    .iter()
+                    .map(move |distinct| (member.table_keys(&distinct.keys), distinct.count))
             });
             // Of equally good counts, that of the oldest object is taken.
             let best = counts.filter(|(counted, _)| !counted.is_empty() && counted.iter().all(is_grouped)).min_by_key(
                 |(counted, _)| std::cmp::Reverse((counted.iter().filter(is_expression).count(), counted.len())),
             );
             let Some((counted, count)) = best else { break };
-            keys.retain(|own| own.key.is_none_or(|key| !counted.contains(&key)));
+            keys.retain(|candidate| candidate.key.is_none_or(|key| !counted.contains(&key)));
             factors.push(count);
         }
-        factors.extend(keys.iter().map(|own| own.distinct));
+        factors.extend(keys.iter().map(|key| key.distinct));
         factors
     }
 }

@@ -57,14 +57,17 @@ impl<'a> KeyModel<'a> {
         if value.is_null() {
             return 0.0;
         }
-        let common: f64 =
-            self.common_values().filter(|(own, _)| test.accepts(own, value)).map(|(_, share)| share).sum();
+        let common: f64 = self
+            .common_values()
+            .filter(|(common_value, _)| test.accepts(common_value, value))
+            .map(|(_, share)| share)
+            .sum();
         let rarest = self.common_values().last().map_or(1.0, |(_, share)| share);
         let one_rare = (self.rare_share() / self.rare_values()).min(rarest);
         let rare = match test.strategy {
             Strategy::Equal if common > 0.0 => 0.0,
             Strategy::Equal => one_rare,
-            Strategy::NotEqual if self.common_values().all(|(own, _)| test.accepts(own, value)) => {
+            Strategy::NotEqual if self.common_values().all(|(common_value, _)| test.accepts(common_value, value)) => {
                 self.rare_share() - one_rare
             }
             Strategy::NotEqual => self.rare_share(),

@@ -168,8 +168,9 @@ impl KeyBound {
             KeyBound::CompareAny(strategy, values) => {
                 let mut all = SpanBoundaries::new();
                 for value in values {
-                    let known = all.len();
-                    if compare(*strategy, smallvec![value.eval(environment)?], columns, &mut all)? && all.len() == known
+                    let count_before = all.len();
+                    if compare(*strategy, smallvec![value.eval(environment)?], columns, &mut all)?
+                        && all.len() == count_before
                     {
                         return Ok(true);
                     }
@@ -393,10 +394,10 @@ impl Spans {
         let are_keys = parts.iter().all(|part| matches!(part, Spans::Keys(_)));
         let mut ranges = Vec::from_iter(parts.into_iter().flat_map(Spans::into_ranges));
         ranges.sort_by(|left, right| left.start.cmp(&right.start));
-        ranges.dedup_by(|next, kept| {
-            let overlaps = next.start < kept.end;
-            if overlaps && next.end > kept.end {
-                kept.end = next.end.clone();
+        ranges.dedup_by(|next, kept_range| {
+            let overlaps = next.start < kept_range.end;
+            if overlaps && next.end > kept_range.end {
+                kept_range.end = next.end.clone();
             }
             overlaps
         });

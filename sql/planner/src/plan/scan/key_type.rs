@@ -52,20 +52,21 @@ impl KeyType {
         kept_characters: Option<usize>,
         runtime: &Runtime,
     ) -> Self {
-        let of = column_type.pg_type.oid();
-        let is_canonical = matches!(of, oid::FLOAT4 | oid::FLOAT8)
+        let type_oid = column_type.pg_type.oid();
+        let is_canonical = matches!(type_oid, oid::FLOAT4 | oid::FLOAT8)
             || encoding.merges_texts()
             || column_type == PgType::Bpchar.plain()
-            || (column_type.is_opaque() && !pg::keys::is_bytewise(of));
+            || (column_type.is_opaque() && !pg::keys::is_bytewise(type_oid));
         // `is_bytewise` has overwritten the thread-local type catalog, so restore the statement's.
         runtime.activate();
-        let class = if operators::ignores_case(of) { oid::TEXT } else { operators::order_class(of) };
-        let base = match PgType::from_oid(pg::tree::base_type(of)) {
+        let class = if operators::ignores_case(type_oid) { oid::TEXT } else { operators::order_class(type_oid) };
+        let base = match PgType::from_oid(pg::tree::base_type(type_oid)) {
             Some(base) if base != column_type.pg_type => base.plain(),
             _ => column_type,
         };
-        let may_be_longer = |kept: &usize| {
-            column_type.pg_type.is_text() && column_type.max_characters().is_none_or(|most| most as usize >= *kept)
+        let may_be_longer = |kept_characters: &usize| {
+            column_type.pg_type.is_text()
+                && column_type.max_characters().is_none_or(|most| most as usize >= *kept_characters)
         };
         KeyType {
             column_type,
@@ -76,7 +77,7 @@ impl KeyType {
             is_canonical,
             is_ordered: pg::eval::has_binary_order(class)
                 || encoding.collator.is_some()
-                || (encoding.has_prefix() && pg::eval::has_prefix_order(of, runtime)),
+                || (encoding.has_prefix() && pg::eval::has_prefix_order(type_oid, runtime)),
             labels: pg::eval::enum_labels(class),
         }
     }
@@ -126,7 +127,9 @@ impl KeyType {
                 if self.class == oid::BPCHAR {
                     text.truncate(text.trim_end_matches(' ').len());
                 }
-                if let Some((at, last)) = self.kept_characters.and_then(|kept| text.char_indices().nth(kept - 1)) {
+                if let Some((at, last)) =
+                    self.kept_characters.and_then(|kept_characters| text.char_indices().nth(kept_characters - 1))
+                {
                     text.truncate(at + last.len_utf8());
                     placement = Placement::Shared;
                 }

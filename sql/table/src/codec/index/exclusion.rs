@@ -131,8 +131,9 @@ impl ComparedKey {
         // Under a deterministic collation, texts are equal only if their bytes are.
         let collator = key.collator().filter(|collator| !collator.is_deterministic());
         if collator.is_some() && !of.has_collated_keys() {
-            let what = format!("an exclusion constraint on type {} with a nondeterministic collation", of.sql_name());
-            return Err(SqlError::unsupported(what));
+            let description =
+                format!("an exclusion constraint on type {} with a nondeterministic collation", of.sql_name());
+            return Err(SqlError::unsupported(description));
         }
         Ok(ComparedKey { comparison, of, encoding: KeyColumn { collator, ..KeyColumn::primary(of.key_type()) } })
     }
@@ -143,10 +144,10 @@ impl ComparedKey {
 
     /// Returns the extents of a value, such that those of two values intersect if the operator is true for them.
     fn extents(&self, value: &Datum) -> SqlResult<Vec<Extent>> {
-        let own = extents::of(self.of.pg_type.oid(), &values::value(value, self.of)?);
+        let value_extents = extents::of(self.of.pg_type.oid(), &values::value(value, self.of)?);
         Ok(match self.comparison {
-            Comparison::Other { is_adjacency: true, .. } => extents::borders(&own),
-            _ => own,
+            Comparison::Other { is_adjacency: true, .. } => extents::borders(&value_extents),
+            _ => value_extents,
         })
     }
 }
@@ -197,19 +198,21 @@ impl ExclusionKey {
     fn extent_terms(&self) -> BTreeSet<Vec<u8>> {
         let outer = self.outer.iter().copied().map(extents::term);
         let Some(inner) = &self.inner else { return outer.collect() };
-        outer.flat_map(|outer| inner.iter().map(move |own| [&outer[..], &extents::term(*own)[..]].concat())).collect()
+        outer
+            .flat_map(|outer| inner.iter().map(move |extent| [&outer[..], &extents::term(*extent)[..]].concat()))
+            .collect()
     }
 
     /// Returns inclusive runs that contain one of the [`Self::extent_terms`] of every key that conflicts with this one.
     fn overlapping(&self) -> Vec<[Vec<u8>; 2]> {
         let mut runs = Vec::new();
         for extent in &self.outer {
-            let own = extents::term(*extent);
+            let term = extents::term(*extent);
             for [first, last] in extents::overlapping(*extent) {
                 match &self.inner {
-                    Some(inner) if extents::is_only_term([&first[..], &last[..]], &own) => {
+                    Some(inner) if extents::is_only_term([&first[..], &last[..]], &term) => {
                         let nested = inner.iter().copied().flat_map(extents::overlapping);
-                        runs.extend(nested.map(|run| run.map(|bound| [&own[..], &bound[..]].concat())));
+                        runs.extend(nested.map(|run| run.map(|bound| [&term[..], &bound[..]].concat())));
                     }
                     // The term of an inner extent may follow `last`, and starts with a smaller byte.
                     _ => runs.push([first, [&last[..], &[u8::MAX][..]].concat()]),
@@ -222,8 +225,8 @@ impl ExclusionKey {
     /// Returns whether the extents in one of another key's [`Self::extent_terms`] intersect those of this key.
     fn intersects(&self, term: &[u8]) -> bool {
         let (outer, inner) = term.split_at(extents::TERM_BYTES.min(term.len()));
-        let meets = |own: &[Extent], term: &[u8]| own.iter().any(|extent| extents::intersects(term, *extent));
-        meets(&self.outer[..], outer) && self.inner.as_deref().is_none_or(|own| meets(own, inner))
+        let meets = |extents: &[Extent], term: &[u8]| extents.iter().any(|extent| extents::intersects(term, *extent));
+        meets(&self.outer[..], outer) && self.inner.as_deref().is_none_or(|own_inner| meets(own_inner, inner))
     }
 }
 
@@ -300,9 +303,9 @@ impl IndexCodec {
             return runs.map(|[first, last]| Ok(KeyRange::new(start(&first)?, end(&last)?))).collect();
         }
         Ok(match comparisons.unequal_digest(key) {
-            Some(own) => vec![
-                KeyRange::new(start(&[])?, start(&own)?),
-                KeyRange::new(end(&own)?, end(&[u8::MAX; DIGEST_BYTES + 1])?),
+            Some(digest) => vec![
+                KeyRange::new(start(&[])?, start(&digest)?),
+                KeyRange::new(end(&digest)?, end(&[u8::MAX; DIGEST_BYTES + 1])?),
             ],
             None => vec![KeyRange::new(start(&[])?, end(&[])?)],
         })
@@ -429,10 +432,10 @@ mod tests {
         blocks(&one, &other) || blocks(&other, &one)
     }
 
-    fn is_found(stored: &ExclusionKey, wanted: &ExclusionKey) -> bool {
-        let runs = wanted.overlapping();
+    fn is_found(stored: &ExclusionKey, key: &ExclusionKey) -> bool {
+        let runs = key.overlapping();
         let is_scanned = |term: &Vec<u8>| runs.iter().any(|[first, last]| first <= term && term <= last);
-        stored.extent_terms().iter().any(|term| is_scanned(term) && wanted.intersects(term))
+        stored.extent_terms().iter().any(|term| is_scanned(term) && key.intersects(term))
     }
 
     proptest! {

@@ -77,7 +77,7 @@ impl KeyAction<'_> {
             let parent = catalog.by_id(key.parent).filter(|parent| merging(parent, *at).is_some());
             let id = parent.and_then(|parent| pg::oids::object_of(parent.declared_collation(&parent.columns[*at])?));
             match id.and_then(|id| catalog.object(id)) {
-                Some(own) => format!("{test} COLLATE {}.{}", quoted(&own.schema), quoted(&own.name)),
+                Some(collation) => format!("{test} COLLATE {}.{}", quoted(&collation.schema), quoted(&collation.name)),
                 None => test,
             }
         };
@@ -106,19 +106,20 @@ impl ConstraintEnforcer<'_> {
         let Some(EventKind::Removal { action, new, .. }) = events.first().map(|event| &event.kind) else {
             return Ok(());
         };
-        let own = KeyAction { child, key, action: *action, on_delete: new.is_empty() };
+        let key_action = KeyAction { child, key, action: *action, on_delete: new.is_empty() };
         let catalog = &self.state.catalog;
         let (root, declared) = catalog.declared_key(child, key);
-        catalog.check_replica_identity(child, if own.deletes() { Operation::Delete } else { Operation::Update })?;
+        catalog
+            .check_replica_identity(child, if key_action.deletes() { Operation::Delete } else { Operation::Update })?;
         // If `child` is a partition, the action may have to run on its partitioned table instead. That is so for an
         // update, which may move rows between partitions, and if that table's rules or statement triggers must fire.
-        let is_on_root =
-            root.id != child.id && (!own.deletes() || catalog.has_rules(root.id) || self.fires_on_delete(root)?);
-        if !is_on_root && !self.needs_statement(own)? {
-            return self.change_children(queue, own, &events, settings).await;
+        let is_on_root = root.id != child.id
+            && (!key_action.deletes() || catalog.has_rules(root.id) || self.fires_on_delete(root)?);
+        if !is_on_root && !self.needs_statement(key_action)? {
+            return self.change_children(queue, key_action, &events, settings).await;
         }
         if !is_on_root {
-            self.queue_statements(queue, own, &[(child, key)], &events).await?;
+            self.queue_statements(queue, key_action, &[(child, key)], &events).await?;
         } else {
             // Each partition has a copy of the foreign key, and each copy queues an event. The action covers the whole
             // table, so run it only for the oldest copy.
@@ -127,10 +128,11 @@ impl ConstraintEnforcer<'_> {
                 Vec::from_iter(leaves.flat_map(|table| table.foreign_keys.iter().map(move |key| (table, key))));
             copies.retain(|(table, key)| catalog.declared_key(table, key).1.id == declared.id);
             if copies.iter().all(|(_, copy)| copy.id >= key.id) {
-                self.queue_statements(queue, KeyAction { child: root, key: declared, ..own }, &copies, &events).await?;
+                self.queue_statements(queue, KeyAction { child: root, key: declared, ..key_action }, &copies, &events)
+                    .await?;
             }
         }
-        if own.action == Action::SetDefault {
+        if key_action.action == Action::SetDefault {
             // After SET DEFAULT the rows may still reference the removed key, so check again. This check is part of the
             // action and is never deferred.
             for event in &mut events {

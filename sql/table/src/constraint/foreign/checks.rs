@@ -31,21 +31,21 @@ impl ConstraintEnforcer<'_> {
         let encodings = encodings_of(parent, &key.referenced);
         // Look up equal foreign key values only once: `wanted` holds the distinct ones. Each entry of `rows` has the
         // position of its values in `wanted`, or `None` if no parent row can have them.
-        let (mut wanted, mut positions, mut rows) = (Vec::new(), BTreeMap::new(), Vec::with_capacity(events.len()));
+        let (mut searched, mut positions, mut rows) = (Vec::new(), BTreeMap::new(), Vec::with_capacity(events.len()));
         for event in events {
             if let EventKind::Reference { row_key, values } = &event.kind
                 && needs_parent(key, values)
             {
                 let position = parent_values((child, parent), key, values)?.map(|values| {
                     *positions.entry(name_of(&values, &encodings)).or_insert_with(|| {
-                        wanted.push(values);
-                        wanted.len() - 1
+                        searched.push(values);
+                        searched.len() - 1
                     })
                 });
                 rows.push((position, (row_key, values)));
             }
         }
-        let missing = self.missing(key, &wanted).await?;
+        let missing = self.missing(key, &searched).await?;
         let failed =
             Vec::from_iter(rows.into_iter().filter(|(at, _)| at.is_none_or(|at| missing[at])).map(|(_, row)| row));
         if failed.is_empty() {
@@ -115,9 +115,9 @@ impl ConstraintEnforcer<'_> {
             }
         }
         let gone = old.iter().zip(is_back).filter(|(_, is_back)| !is_back);
-        let wanted =
+        let child_keys =
             gone.filter_map(|(old, _)| self.of_children(child, key, old).transpose()).collect::<SqlResult<Vec<_>>>()?;
-        let Some(row) = self.children(child, key, &wanted)?.any(&self.state.locking).await? else { return Ok(()) };
+        let Some(row) = self.children(child, key, &child_keys)?.any(&self.state.locking).await? else { return Ok(()) };
         let values = parent_values((child, self.parent(key)?), key, &at(&row, &key.columns))?;
         let (child, key) = catalog.declared_key(child, key);
         Err(referenced(child, parent, &catalog.constraint_within(key, parent)?, &values.unwrap_or_default()))

@@ -46,7 +46,8 @@ fn best_index(
     let mut best = (None, Vec::from_iter(readable.key.iter().copied().take_while(|at| searchable.contains(at))));
     for (place, index) in target.indexes.iter().enumerate() {
         let leading = index.leading_columns(&target.table, searchable);
-        if rank(&leading) > rank(&best.1) && readable.stored_indexes().any(|known| known == (index.descriptor.id, true))
+        if rank(&leading) > rank(&best.1)
+            && readable.stored_indexes().any(|index_id| index_id == (index.descriptor.id, true))
         {
             best = (Some(place), leading);
         }
@@ -180,8 +181,8 @@ impl ConstraintEnforcer<'_> {
         key: &'k ForeignKeyDescriptor,
         events: &[Event],
     ) -> SqlResult<ChildScan<'k>> {
-        let wanted = removed_keys(events).filter_map(|(old, _)| self.of_children(child, key, old).transpose());
-        self.children(child, key, &wanted.collect::<SqlResult<Vec<_>>>()?)
+        let child_keys = removed_keys(events).filter_map(|(old, _)| self.of_children(child, key, old).transpose());
+        self.children(child, key, &child_keys.collect::<SqlResult<Vec<_>>>()?)
     }
 
     /// Starts a scan for the rows of `child` that have one of the `wanted` values in the columns of `key`.
@@ -189,14 +190,15 @@ impl ConstraintEnforcer<'_> {
         &self,
         child: &Table,
         key: &'k ForeignKeyDescriptor,
-        wanted: &[Vec<Datum>],
+        child_keys: &[Vec<Datum>],
     ) -> SqlResult<ChildScan<'k>> {
         child.check_collator_versions()?;
         let (target, view) = (Target::of(child), self.reader.at_fresh_snapshot().txn(child.storage_id).as_statement());
         let readable = self.state.catalog.readable_at(child, view.read_ts_taken());
         // An index cannot find the texts that are equal only under the parent's collation.
         let encodings = self.child_encodings(child, key)?;
-        let columns = key.columns.iter().zip(&encodings).filter(|(at, own)| own.collator == merging(child, **at));
+        let columns =
+            key.columns.iter().zip(&encodings).filter(|(at, encoding)| encoding.collator == merging(child, **at));
         let searchable = Vec::from_iter(columns.map(|(at, _)| *at));
         let (index, leading) = best_index(&target, &readable, (key, &searchable), self.state.catalog.by_id(key.parent));
         let places = Vec::from_iter(leading.iter().filter_map(|at| key.columns.iter().position(|column| column == at)));
@@ -206,7 +208,7 @@ impl ConstraintEnforcer<'_> {
             None => primary.key_of(&values),
         };
         let (mut starts, mut spans) = (BTreeSet::new(), VecDeque::new());
-        for values in wanted {
+        for values in child_keys {
             match prefix_of(at(values, &places)) {
                 Ok(start) if starts.insert(start.clone()) => {
                     spans.push_back(KeyRange::new(start.clone(), prefix_end(&start)))
@@ -217,7 +219,7 @@ impl ConstraintEnforcer<'_> {
             }
         }
         Ok(ChildScan {
-            names: wanted.iter().map(|values| name_of(values, &encodings)).collect(),
+            names: child_keys.iter().map(|values| name_of(values, &encodings)).collect(),
             is_exact: (0..key.columns.len()).all(|place| places.contains(&place)),
             is_unpublished: self.reader.is_unpublished(child.storage_id),
             pairs: VecDeque::new(),

@@ -41,7 +41,7 @@ impl ConstraintEnforcer<'_> {
     /// Looks up a table and one of its foreign keys by their ids. Returns `None` if either was dropped.
     pub(super) fn foreign_key(&self, child: u32, key: u32) -> Option<(&Table, &ForeignKeyDescriptor)> {
         let child = self.state.catalog.by_id(child)?;
-        Some((child, child.foreign_keys.iter().find(|known| known.id == key)?))
+        Some((child, child.foreign_keys.iter().find(|foreign_key| foreign_key.id == key)?))
     }
 
     fn parent(&self, key: &ForeignKeyDescriptor) -> SqlResult<&Table> {
@@ -150,8 +150,8 @@ fn types_of(table: &Table, positions: &[usize]) -> Vec<PgType> {
 /// Returns the encodings that [`name_of`] uses for the columns at `positions`.
 fn encodings_of(table: &Table, positions: &[usize]) -> Vec<key::KeyColumn> {
     let encoding = |at: &usize| {
-        let of = table.columns[*at].column_type.pg_type.plain().key_type();
-        key::KeyColumn { nullable: true, collator: merging(table, *at), ..key::KeyColumn::primary(of) }
+        let key_type = table.columns[*at].column_type.pg_type.plain().key_type();
+        key::KeyColumn { nullable: true, collator: merging(table, *at), ..key::KeyColumn::primary(key_type) }
     };
     positions.iter().map(encoding).collect()
 }

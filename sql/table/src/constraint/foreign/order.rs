@@ -34,7 +34,8 @@ struct ActionWrites<'a> {
 impl ActionWrites<'_> {
     /// Returns whether the action may remove rows of `table`, or change one of these columns in them.
     fn changes(&self, table: &Table, columns: &[usize]) -> bool {
-        self.child.id == table.id && self.columns.as_ref().is_none_or(|own| own.iter().any(|at| columns.contains(at)))
+        self.child.id == table.id
+            && self.columns.as_ref().is_none_or(|column| column.iter().any(|at| columns.contains(at)))
     }
 
     /// Returns whether the action can only end references, and never makes a row reference another key.
@@ -97,13 +98,13 @@ impl ConstraintEnforcer<'_> {
         let (event, catalog) = (&groups[at].events[0], &self.state.catalog);
         let others = groups.iter().enumerate().filter(|(other, _)| *other != at);
         let mut writes =
-            Vec::from_iter(others.filter_map(|(other, own)| Some((other, self.write_of(&own.events[0])?))));
+            Vec::from_iter(others.filter_map(|(other, queued)| Some((other, self.write_of(&queued.events[0])?))));
         match (&event.kind, self.write_of(event)) {
-            (_, Some(own)) => writes.retain(|(_, other)| {
-                let is_same_table = own.child.id == other.child.id;
-                (catalog.has_triggers(own.child.id) && catalog.has_triggers(other.child.id))
-                    || (is_same_table && own.may_fail())
-                    || (own.columns.is_some() && own.changes(other.child, &other.key.columns))
+            (_, Some(event_write)) => writes.retain(|(_, other)| {
+                let is_same_table = event_write.child.id == other.child.id;
+                (catalog.has_triggers(event_write.child.id) && catalog.has_triggers(other.child.id))
+                    || (is_same_table && event_write.may_fail())
+                    || (event_write.columns.is_some() && event_write.changes(other.child, &other.key.columns))
             }),
             (EventKind::Reference { .. }, _)
                 if let Some((child, key)) = self.foreign_key(event.table, event.constraint) =>
@@ -113,7 +114,7 @@ impl ConstraintEnforcer<'_> {
                     let changes_parents = holds_parents
                         && catalog
                             .key_within(key, other.child)
-                            .is_ok_and(|own| other.changes(other.child, &own.referenced));
+                            .is_ok_and(|within| other.changes(other.child, &within.referenced));
                     changes_parents || other.changes(child, &key.columns)
                 });
             }

@@ -39,7 +39,7 @@ impl ParentLookup {
                 (codec.form().clone(), Some(codec))
             }
         };
-        let place = |(at, _): &(usize, _)| key.referenced.iter().position(|known| known == at).ok_or_else(gone);
+        let place = |(at, _): &(usize, _)| key.referenced.iter().position(|candidate| candidate == at).ok_or_else(gone);
         let order = form.columns().iter().map(place).collect::<SqlResult<Vec<usize>>>()?;
         Ok(ParentLookup { form, index, order })
     }
@@ -76,9 +76,10 @@ pub async fn orphans<'t>(
         open.push((parent_values((child, parent), key, &values)?, values));
     }
     for (holder, key) in catalog.holders(key)? {
-        let wanted = Vec::from_iter(open.iter().filter_map(|(wanted, _)| wanted.clone()));
-        let mut found = ParentLookup::new(holder, &key)?.present(txn(holder.storage_id), &wanted).await?.into_iter();
-        open.retain(|(wanted, _)| wanted.is_none() || found.next() != Some(true));
+        let parent_keys = Vec::from_iter(open.iter().filter_map(|(parent_key, _)| parent_key.clone()));
+        let mut found =
+            ParentLookup::new(holder, &key)?.present(txn(holder.storage_id), &parent_keys).await?.into_iter();
+        open.retain(|(parent_key, _)| parent_key.is_none() || found.next() != Some(true));
     }
     Ok(open.into_iter().map(|(_, values)| values).collect())
 }
@@ -113,28 +114,28 @@ impl ConstraintEnforcer<'_> {
     ) -> SqlResult<Vec<bool>> {
         let parents = ParentLookup::new(parent, key)?;
         let mut missing = vec![true; keys.len()];
-        let (mut places, mut asked) = (Vec::new(), Vec::new());
+        let (mut places, mut lookups) = (Vec::new(), Vec::new());
         for (place, values) in keys.iter().enumerate() {
             if let Some(key) = parents.key_of(values)? {
                 places.push(place);
-                asked.push(key);
+                lookups.push(key);
             }
         }
-        if asked.is_empty() {
+        if lookups.is_empty() {
             return Ok(missing);
         }
         let txn = self.reader.txn(parent.storage_id);
         let found = if self.reader.is_unpublished(parent.storage_id) {
-            txn.get_many(&asked).await?.iter().map(Option::is_none).collect()
+            txn.get_many(&lookups).await?.iter().map(Option::is_none).collect()
         } else if self.state.plant.has(Planted::SkipParentLock) {
-            let seen = txn.at_fresh_snapshot().get_many(&asked).await?;
+            let seen = txn.at_fresh_snapshot().get_many(&lookups).await?;
             seen.iter().map(Option::is_none).collect()
         } else {
             match &parents.index {
-                None => self.lock_by_key(txn, &asked).await?,
+                None => self.lock_by_key(txn, &lookups).await?,
                 Some(index) => {
-                    let wanted: Vec<&[Datum]> = places.iter().map(|place| keys[*place].as_slice()).collect();
-                    self.lock_by_index(txn, parent, key, index, &asked, &wanted).await?
+                    let lookup_keys: Vec<&[Datum]> = places.iter().map(|place| keys[*place].as_slice()).collect();
+                    self.lock_by_index(txn, parent, key, index, &lookups, &lookup_keys).await?
                 }
             }
         };
@@ -200,11 +201,12 @@ impl ConstraintEnforcer<'_> {
 
     /// Like [`Self::lock_rows`], but skips the request for each key that `is_known_missing` can answer locally.
     async fn lock_by_key(&self, txn: &Txn, keys: &[Bytes]) -> SqlResult<Vec<bool>> {
-        let known = Vec::from_iter(keys.iter().map(|key| self.is_known_missing(txn, key)));
-        let asked =
-            Vec::from_iter(keys.iter().zip(&known).filter(|(_, known)| known.is_none()).map(|(key, _)| key.clone()));
-        let mut answers = self.lock_rows(txn, &asked).await?.into_iter();
-        Ok(known.into_iter().map(|known| known.or_else(|| answers.next()).unwrap_or(true)).collect())
+        let known_missing = Vec::from_iter(keys.iter().map(|key| self.is_known_missing(txn, key)));
+        let unknown_keys = Vec::from_iter(
+            keys.iter().zip(&known_missing).filter(|(_, is_missing)| is_missing.is_none()).map(|(key, _)| key.clone()),
+        );
+        let mut answers = self.lock_rows(txn, &unknown_keys).await?.into_iter();
+        Ok(known_missing.into_iter().map(|is_missing| is_missing.or_else(|| answers.next()).unwrap_or(true)).collect())
     }
 
     /// Locks the parent rows with these primary keys, and returns for each key whether its row is missing. A row that
@@ -214,18 +216,18 @@ impl ConstraintEnforcer<'_> {
         let busy: Vec<usize> = (0..keys.len()).filter(|place| rows[*place].skipped).collect();
         if !busy.is_empty() {
             let reading = if self.one_snapshot() { txn.clone() } else { txn.at_fresh_snapshot() };
-            let asked: Vec<Bytes> = busy.iter().map(|place| keys[*place].clone()).collect();
-            let seen = reading.get_many(&asked).await?;
-            let (mut there, mut wanted) = (Vec::new(), Vec::new());
+            let requested_keys: Vec<Bytes> = busy.iter().map(|place| keys[*place].clone()).collect();
+            let seen = reading.get_many(&requested_keys).await?;
+            let (mut there, mut lock_keys) = (Vec::new(), Vec::new());
             for (place, value) in busy.into_iter().zip(seen) {
                 rows[place] = LockedRow::default();
                 if value.is_some() {
                     there.push(place);
-                    wanted.push(keys[place].clone());
+                    lock_keys.push(keys[place].clone());
                 }
             }
             for (place, row) in
-                there.into_iter().zip(reading.lock_rows(&wanted, &self.key_share(OnLocked::Wait)).await?)
+                there.into_iter().zip(reading.lock_rows(&lock_keys, &self.key_share(OnLocked::Wait)).await?)
             {
                 if row.fate == RowStatus::Untraceable {
                     return Err(moved_away());
@@ -243,8 +245,8 @@ impl ConstraintEnforcer<'_> {
     /// Whether a locked parent counts as missing. At REPEATABLE READ and above, a parent inserted after the snapshot is
     /// missing, and one deleted after it fails with 40001.
     async fn is_missing(&self, txn: &Txn, key: &Bytes, row: &LockedRow) -> SqlResult<bool> {
-        if let Some(own) = txn.own(key) {
-            return Ok(own.is_none());
+        if let Some(own_write) = txn.own(key) {
+            return Ok(own_write.is_none());
         }
         if !self.one_snapshot() || row.commit_ts <= txn.first_snapshot() {
             return Ok(row.value.is_none());
@@ -265,18 +267,18 @@ impl ConstraintEnforcer<'_> {
         key: &ForeignKeyDescriptor,
         index: &IndexCodec,
         entries: &[Bytes],
-        wanted: &[&[Datum]],
+        parent_keys: &[&[Datum]],
     ) -> SqlResult<Vec<bool>> {
         let (codec, encodings) = (TableCodec::new(parent), encodings_of(parent, &key.referenced));
         let mut missing = vec![false; entries.len()];
         let mut open: Vec<usize> = (0..entries.len()).collect();
         let is_index_newer = self.state.catalog.is_index_newer((parent.id, key.index), txn.read_ts_taken());
         for _ in 0..MAX_ROUNDS {
-            let asked: Vec<Bytes> = open.iter().map(|place| entries[*place].clone()).collect();
+            let requested_keys: Vec<Bytes> = open.iter().map(|place| entries[*place].clone()).collect();
             let found = if self.one_snapshot() && !is_index_newer {
-                txn.get_many(&asked).await?
+                txn.get_many(&requested_keys).await?
             } else {
-                self.reader.at_fresh_snapshot().txn(parent.storage_id).get_many(&asked).await?
+                self.reader.at_fresh_snapshot().txn(parent.storage_id).get_many(&requested_keys).await?
             };
             let (mut there, mut rows) = (Vec::new(), Vec::new());
             for (place, value) in open.drain(..).zip(found) {
@@ -298,7 +300,7 @@ impl ConstraintEnforcer<'_> {
                     None if row.fate == RowStatus::Untraceable => return Err(moved_away()),
                     None => None,
                 };
-                if values.is_none_or(|values| name_of(&values, &encodings) != name_of(wanted[place], &encodings)) {
+                if values.is_none_or(|values| name_of(&values, &encodings) != name_of(parent_keys[place], &encodings)) {
                     open.push(place);
                 }
             }

@@ -54,8 +54,9 @@ impl Generator {
         let last = if self.chance(75) { first.pop_back() } else { None };
         let mut queues = vec![first];
         for session in &mut sessions[1..] {
-            let own = if self.chance(45) { self.transaction(session, false) } else { self.operation(session, false) };
-            queues.push(own.into());
+            let session_steps =
+                if self.chance(45) { self.transaction(session, false) } else { self.operation(session, false) };
+            queues.push(session_steps.into());
         }
         while queues.iter().any(|queue| !queue.is_empty()) {
             let at = self.weighted(&Vec::from_iter(queues.iter().map(|queue| (queue.len(), true))));

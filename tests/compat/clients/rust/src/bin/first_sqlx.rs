@@ -107,9 +107,9 @@ fn main() {
         }),
         step!("advisory lock", |c| {
             let lock = PgAdvisoryLock::new("job");
-            let held = lock.acquire(&mut c).await?;
+            let guard = lock.acquire(&mut c).await?;
             assert!(lock.try_acquire(PgConnection::connect(&url()).await?).await?.is_right());
-            held.release_now().await?;
+            guard.release_now().await?;
         }),
         step!("alter a filled table", |c| {
             migrator(2).run(&mut c).await?;
