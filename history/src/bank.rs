@@ -20,7 +20,7 @@ pub fn check(transactions: &[Transaction], accounts: Accounts) -> Vec<Anomaly> {
         for operation in &transaction.operations {
             match operation {
                 Operation::Ledger(transfers) => {
-                    requested_transfers.judge(transaction.invoked_ns, transfers, &mut say);
+                    requested_transfers.check_snapshot(transaction.invoked_ns, transfers, &mut say);
                     ledger = Some(transfers);
                 }
                 Operation::Balances(balances) => judge_balances(accounts, balances, ledger, &mut say),
@@ -76,7 +76,7 @@ impl RequestedTransfers {
         RequestedTransfers { transfers }
     }
 
-    fn judge(&self, since_ns: u64, ledger: &[Transfer], say: &mut impl FnMut(Kind, String)) {
+    fn check_snapshot(&self, since_ns: u64, ledger: &[Transfer], say: &mut impl FnMut(Kind, String)) {
         let mut there = BTreeSet::new();
         for transfer in ledger {
             let id = transfer.id;

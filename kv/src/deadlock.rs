@@ -67,14 +67,14 @@ impl Deadlock {
 /// The wait-for graph built from all stores' reports.
 #[derive(Debug, Default)]
 pub struct Detector {
-    reports: BTreeMap<u64, Report>,
+    reports: BTreeMap<u64, WaitReport>,
     /// The number of reports received so far.
     count: u64,
 }
 
 #[derive(Debug)]
-struct Report {
-    heard: Instant,
+struct WaitReport {
+    received_at: Instant,
     waits: BTreeMap<WaitEdge, ReportSpan>,
 }
 
@@ -93,14 +93,14 @@ impl Detector {
         self.count += 1;
         let count = self.count;
         let before = self.reports.remove(&store).map(|report| report.waits).unwrap_or_default();
-        self.reports.retain(|_, report| now.since(report.heard) < FORGET);
+        self.reports.retain(|_, report| now.since(report.received_at) < FORGET);
         if waits.is_empty() {
             return Vec::new();
         }
         let seen =
             |wait: &WaitEdge| ReportSpan { first: before.get(wait).map_or(count, |seen| seen.first), last: count };
         let waits = waits.into_iter().take(MAX_WAITS).map(|wait| (wait.clone(), seen(&wait))).collect();
-        self.reports.insert(store, Report { heard: now, waits });
+        self.reports.insert(store, WaitReport { received_at: now, waits });
         self.deadlocks(store)
     }
 

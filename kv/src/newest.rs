@@ -54,7 +54,7 @@ impl NewestReads {
     /// Records a read of the newest version of `key`. Call it before the read.
     pub(crate) fn note(&self, key: &[u8]) {
         let number = self.count.fetch_add(1, Ordering::SeqCst) + 1;
-        self.place(key).fetch_max(number, Ordering::SeqCst);
+        self.slot_of(key).fetch_max(number, Ordering::SeqCst);
     }
 
     /// Records a latest-version read of all keys, so that every later write on this store is ordered after this moment.
@@ -80,10 +80,10 @@ impl NewestReads {
     pub(crate) fn any_since(&self, newest_reads: Option<wire::NewestReads>, keys: &[Bytes]) -> bool {
         let life = self.life.load(Ordering::SeqCst);
         let known_count = newest_reads.filter(|reads| reads.life == life).map_or(0, |reads| reads.count);
-        keys.iter().any(|key| self.place(key).load(Ordering::SeqCst) > known_count)
+        keys.iter().any(|key| self.slot_of(key).load(Ordering::SeqCst) > known_count)
     }
 
-    fn place(&self, key: &[u8]) -> &AtomicU64 {
+    fn slot_of(&self, key: &[u8]) -> &AtomicU64 {
         &self.last[latch::hash(key) as usize & (PLACES - 1)]
     }
 }

@@ -54,7 +54,7 @@ pub enum Commit<'a> {
 
 /// The requests that a region has received in one counting window.
 #[derive(Default)]
-struct Window {
+struct CountingWindow {
     since: Option<Instant>,
     requests: u64,
     gateways: Vec<(StoreId, u64)>,
@@ -84,12 +84,12 @@ pub enum Majority {
 pub struct AffinityCounter {
     /// The rule that decides which gateway, if any, counts as the region's main user.
     pub majority: Majority,
-    window: Window,
+    window: CountingWindow,
     decided: Option<(Instant, Affinity)>,
     term: Option<Term>,
 }
 
-impl Window {
+impl CountingWindow {
     fn add(&mut self, request: &Request<'_>) {
         self.requests += request.count;
         match self.gateways.iter().position(|(gateway, _)| *gateway == request.gateway) {
@@ -145,7 +145,7 @@ impl AffinityCounter {
             if is_contested { (CONTESTED_WINDOW, CONTESTED_WINDOW) } else { (WINDOW, LONGEST_WINDOW) };
         let has_enough = self.window.requests >= least_per_s * sampled.as_secs();
         if elapsed > longest {
-            self.window = Window::default();
+            self.window = CountingWindow::default();
             return false;
         }
         if !is_evident && (elapsed < WINDOW || !has_enough) {

@@ -16,7 +16,7 @@ use raftstore::engine::EngineError;
 use crate::{
     NodeRpc,
     founding::{
-        Answers, FoundingState, Step,
+        FoundingState, ProbeResults, Step,
         record::{Founder, Proposal},
         show_uuid,
     },
@@ -197,7 +197,7 @@ impl Membership {
                 NextAction::Done(founded) => return Ok(founded),
                 NextAction::Wait(reason) => reason,
                 NextAction::Hand(to, record, reason) => {
-                    self.hand(rpc, clock, to, record).await;
+                    self.send_record(rpc, clock, to, record).await;
                     reason
                 }
             };
@@ -210,7 +210,7 @@ impl Membership {
         }
     }
 
-    fn decide(&self, answers: &Answers) -> Result<NextAction, FoundingError> {
+    fn decide(&self, answers: &ProbeResults) -> Result<NextAction, FoundingError> {
         let mut state = self.state.lock();
         Ok(match state.founding.round(answers) {
             Step::Wait(reason) => NextAction::Wait(reason),
@@ -245,7 +245,7 @@ impl Membership {
     }
 
     /// Probes the `--join` addresses, and those of `others` that are not this node's.
-    pub(crate) async fn ask_all(&self, rpc: &dyn NodeRpc, clock: &dyn Clock, mut others: Vec<String>) -> Answers {
+    pub(crate) async fn ask_all(&self, rpc: &dyn NodeRpc, clock: &dyn Clock, mut others: Vec<String>) -> ProbeResults {
         let (question, targets) = {
             let state = self.state.lock();
             (ProbeRequest { boot_id: state.identity.boot_id, ..state.founding.question() }, state.founding.targets())
@@ -254,18 +254,18 @@ impl Membership {
         let ask = |at: String| {
             let question = question.clone();
             async move {
-                let answer = within(clock, rpc.probe(&at, question)).await;
+                let answer = with_timeout(clock, rpc.probe(&at, question)).await;
                 (at, answer)
             }
         };
         join_all(targets.into_iter().chain(others).map(ask)).await
     }
 
-    async fn hand(&self, rpc: &dyn NodeRpc, clock: &dyn Clock, to: Vec<String>, record: FoundingRecord) {
+    async fn send_record(&self, rpc: &dyn NodeRpc, clock: &dyn Clock, to: Vec<String>, record: FoundingRecord) {
         let give = |at: String| {
             let request = AcceptRequest { record: Some(record.clone()) };
             async move {
-                match within(clock, rpc.accept(&at, request)).await {
+                match with_timeout(clock, rpc.accept(&at, request)).await {
                     Ok(answer) if answer.refusal.is_empty() => {}
                     Ok(answer) => {
                         tracing::warn!(founder = at, refusal = answer.refusal, "a founder refused the record")
@@ -283,7 +283,7 @@ impl Membership {
         &self,
         rpc: &dyn NodeRpc,
         clock: &dyn Clock,
-        heard: impl Fn(&Answers) + Send,
+        heard: impl Fn(&ProbeResults) + Send,
     ) -> Option<String> {
         loop {
             let answers = self.ask_all(rpc, clock, Vec::new()).await;
@@ -297,7 +297,10 @@ impl Membership {
     }
 }
 
-async fn within<T>(clock: &dyn Clock, call: impl Future<Output = Result<T, crate::CallError>>) -> Result<T, String> {
+async fn with_timeout<T>(
+    clock: &dyn Clock,
+    call: impl Future<Output = Result<T, crate::CallError>>,
+) -> Result<T, String> {
     match select(std::pin::pin!(call), clock.sleep(ANSWER_WITHIN)).await {
         Either::Left((answer, _)) => answer.map_err(|e| e.to_string()),
         Either::Right(_) => Err(format!("no answer within {ANSWER_WITHIN:?}")),

@@ -31,7 +31,7 @@ use crate::{
     AddressBook, CpuProbe, DiskProbe, FoundingError, FrameSender, Membership, NodeRpc, PdClient, PublicKv, StoreRunner,
     drain,
     eventual::EventualWriter,
-    founding::{Answers, record},
+    founding::{ProbeResults, record},
     frames::{self, FrameTransport, Sender},
     gc::{GcCounts, OldVersions, coordinator::GcCoordinator as GcRounds},
     identity::{Identity, UUID_LEN},
@@ -439,7 +439,7 @@ impl Node {
     /// Probes the `--join` addresses to learn the other nodes' current addresses. Stops this node if one of those nodes
     /// belongs to another cluster.
     async fn look_around(self: Arc<Self>) {
-        let heard = |answers: &Answers| {
+        let heard = |answers: &ProbeResults| {
             for (address, answer) in answers {
                 if let Ok(answer) = answer {
                     self.seen_at(&answer.uuid, answer.boot_id, address);

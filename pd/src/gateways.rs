@@ -46,7 +46,7 @@ struct LastHeartbeat {
 #[derive(Clone, Debug, Default)]
 pub struct Gateways {
     since_ms: u64,
-    heard: BTreeMap<u64, LastHeartbeat>,
+    last_heartbeats: BTreeMap<u64, LastHeartbeat>,
     /// The stores on whose nodes no catalog lease from an earlier PD can be in use. The SQL gateway there has a lease
     /// from this PD, and has proved that the node's processes from before its last restart are gone.
     known: BTreeSet<StoreId>,
@@ -63,12 +63,12 @@ impl Gateways {
     /// Records a gateway's lease request. Returns `false` for a delayed request of a process that is known to have
     /// ended.
     pub fn hear(&mut self, gateway: u64, process: Process, now_ms: u64) -> bool {
-        if self.heard.len() >= MAX_GATEWAYS {
-            self.heard.retain(|_, heartbeat| now_ms.saturating_sub(heartbeat.at_ms) < BELIEF_MS);
+        if self.last_heartbeats.len() >= MAX_GATEWAYS {
+            self.last_heartbeats.retain(|_, heartbeat| now_ms.saturating_sub(heartbeat.at_ms) < BELIEF_MS);
         }
-        let over = self.heard.get(&gateway).is_some_and(|heartbeat| heartbeat.over);
+        let over = self.last_heartbeats.get(&gateway).is_some_and(|heartbeat| heartbeat.over);
         if !over {
-            self.heard.insert(gateway, LastHeartbeat { at_ms: now_ms, process, over });
+            self.last_heartbeats.insert(gateway, LastHeartbeat { at_ms: now_ms, process, over });
         }
         !over
     }
@@ -77,7 +77,7 @@ impl Gateways {
     /// as ended, and returns the ids of those not marked before. Call it only once all stores reject their requests.
     pub fn outlived(&mut self, by: Process) -> Vec<u64> {
         let earlier = |heard: &LastHeartbeat| heard.process.store == by.store && heard.process.boot_id < by.boot_id;
-        let ended = self.heard.iter_mut().filter(|(_, heartbeat)| earlier(heartbeat) && !heartbeat.over);
+        let ended = self.last_heartbeats.iter_mut().filter(|(_, heartbeat)| earlier(heartbeat) && !heartbeat.over);
         let over = |(gateway, heard): (&u64, &mut LastHeartbeat)| {
             heard.over = true;
             *gateway
@@ -95,13 +95,13 @@ impl Gateways {
 
     /// Returns the store on the same node as the SQL gateway.
     pub fn store_of(&self, gateway: u64) -> Option<StoreId> {
-        self.heard.get(&gateway).map(|heartbeat| heartbeat.process.store)
+        self.last_heartbeats.get(&gateway).map(|heartbeat| heartbeat.process.store)
     }
 
     /// Returns whether a SQL gateway may still believe that it holds a catalog lease. `false` means that the lease has
     /// expired by the gateway's own clock, or that the gateway's process has exited.
     pub fn is_alive(&self, gateway: u64, now_ms: u64) -> bool {
-        let heartbeat = self.heard.get(&gateway);
+        let heartbeat = self.last_heartbeats.get(&gateway);
         let since = if self.knows_all { None } else { Some(self.since_ms) };
         let last = heartbeat.map(|heartbeat| heartbeat.at_ms).max(since);
         !heartbeat.is_some_and(|heartbeat| heartbeat.over)
@@ -113,7 +113,7 @@ impl Gateways {
     pub fn alive(&self, now_ms: u64) -> Vec<u64> {
         let older = (!self.knows_all && now_ms.saturating_sub(self.since_ms) < BELIEF_MS).then_some(0);
         let believes = |heard: &LastHeartbeat| !heard.over && now_ms.saturating_sub(heard.at_ms) < BELIEF_MS;
-        let heard = self.heard.iter().filter(|(_, heartbeat)| believes(heartbeat));
+        let heard = self.last_heartbeats.iter().filter(|(_, heartbeat)| believes(heartbeat));
         older.into_iter().chain(heard.map(|(gateway, _)| *gateway)).collect()
     }
 }

@@ -60,7 +60,7 @@ pub struct SafePoint {
     since_ms: u64,
     /// When the last safe point was chosen.
     chosen_ms: Option<u64>,
-    heard: BTreeMap<StoreId, LastReport>,
+    last_reports: BTreeMap<StoreId, LastReport>,
     /// When each store last received a `SafePointGrant`.
     granted_ms: BTreeMap<StoreId, u64>,
     /// The persisted service safe points.
@@ -77,7 +77,7 @@ impl SafePoint {
             grant,
             since_ms: now_ms,
             chosen_ms: None,
-            heard,
+            last_reports: heard,
             granted_ms,
             services: ServiceSafePoints::default(),
         }
@@ -90,7 +90,7 @@ impl SafePoint {
 
     /// Records a node's GC report. It arrived at `now_ms` on PD's monotonic clock, when PD's timestamp was `at`.
     pub fn report(&mut self, store: StoreId, now_ms: u64, at: Timestamp, report: Report) {
-        self.heard.insert(store, LastReport { at_ms: now_ms, at, report });
+        self.last_reports.insert(store, LastReport { at_ms: now_ms, at, report });
     }
 
     /// Returns the current safe points for a store, which may rely on them for [`GcRules::lease_ms`].
@@ -110,7 +110,7 @@ impl SafePoint {
         let silent = |since: u64| now_ms > since.saturating_add(self.rules.silent_ms);
         let mut next = before(at, self.rules.retention_ms);
         for store in stores {
-            match self.heard.get(store) {
+            match self.last_reports.get(store) {
                 Some(heartbeat) if silent(heartbeat.at_ms) => {}
                 Some(LastReport { at, report, .. }) => {
                     let oldest = Some(report.oldest).filter(|ts| *ts != Timestamp::ZERO);
@@ -137,7 +137,8 @@ impl SafePoint {
     pub fn refused(&self, now_ms: u64) -> Option<Timestamp> {
         let SafePointGrant { refuse_below, collect_below } = self.grant;
         let over = |since_ms: u64| now_ms > since_ms.saturating_add(self.rules.lease_ms);
-        let knows = |store| self.heard.get(store).is_some_and(|heartbeat| heartbeat.report.known >= refuse_below);
+        let knows =
+            |store| self.last_reports.get(store).is_some_and(|heartbeat| heartbeat.report.known >= refuse_below);
         let all = over(self.since_ms) && self.granted_ms.iter().all(|(store, ms)| knows(store) || over(*ms));
         (collect_below < refuse_below && all && self.is_wanted()).then_some(refuse_below)
     }
@@ -151,7 +152,7 @@ impl SafePoint {
     }
 
     fn is_wanted(&self) -> bool {
-        self.heard.values().any(|heartbeat| heartbeat.report.garbage)
+        self.last_reports.values().any(|heartbeat| heartbeat.report.garbage)
     }
 }
 

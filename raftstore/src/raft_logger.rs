@@ -8,9 +8,9 @@ use tracing::{error, info};
 
 /// Collects a record's values into one line.
 #[derive(Default)]
-struct Line(String);
+struct LogLine(String);
 
-impl slog::Serializer for Line {
+impl slog::Serializer for LogLine {
     fn emit_arguments(&mut self, key: slog::Key, value: &fmt::Arguments<'_>) -> slog::Result {
         write!(self.0, " {key}={value}").map_err(slog::Error::from)
     }
@@ -26,7 +26,7 @@ impl Drain for TracingDrain {
     type Err = Never;
 
     fn log(&self, record: &Record<'_>, _values: &OwnedKVList) -> Result<(), Never> {
-        let mut line = Line(record.msg().to_string());
+        let mut line = LogLine(record.msg().to_string());
         // Ignore formatting errors: a value that cannot be printed is just left out of the log line.
         let _ = record.kv().serialize(record, &mut line);
         let (region, peer) = (self.region.0, self.peer.id.0);

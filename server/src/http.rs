@@ -64,14 +64,19 @@ pub async fn accept(listener: TcpListener, router: Router, tls: Option<Arc<tls::
     loop {
         let ((stream, permit), tls, router) = (preauth.accept().await, tls.clone(), router.clone());
         tasks.run("HTTP connection", async move {
-            if let Err(error) = permit.unless_evicted(talk(stream, &permit, tls, router)).await {
+            if let Err(error) = permit.unless_evicted(serve_connection(stream, &permit, tls, router)).await {
                 tracing::debug!(%error, "an HTTP connection ended");
             }
         });
     }
 }
 
-async fn talk(stream: TcpStream, permit: &PreauthPermit, tls: Option<Arc<tls::Tls>>, router: Router) -> io::Result<()> {
+async fn serve_connection(
+    stream: TcpStream,
+    permit: &PreauthPermit,
+    tls: Option<Arc<tls::Tls>>,
+    router: Router,
+) -> io::Result<()> {
     let first = timeout(preauth_limit::DEADLINE, permit.first_byte(&stream)).await??;
     let tls = tls.filter(|_| first == tls::HANDSHAKE);
     let (socket, subject): (Box<dyn Socket>, _) = match &tls {

@@ -83,7 +83,7 @@ impl<'a> Graph<'a> {
                 }
                 before = this;
             }
-            for &value in versions.behind(key) {
+            for &value in versions.unread_appends(key) {
                 if let (Some(before), Some(this)) = (before, writer(value)) {
                     self.add(before, this, DependencyKind::WriteWrite, (key, value));
                 }
@@ -103,7 +103,7 @@ impl<'a> Graph<'a> {
             let Some(longest) = versions.compatible(key, read) else { continue };
             let next = match longest.get(found.len()) {
                 Some(next) => std::slice::from_ref(next),
-                None => versions.behind(key),
+                None => versions.unread_appends(key),
             };
             for &missed in next {
                 if let Some(writer) = writer(missed) {
@@ -125,7 +125,7 @@ impl<'a> Graph<'a> {
                 let (from, to) = (pair[0].1, pair[1].1);
                 // Add no session-order edge from a transaction with an unknown outcome: it may have taken effect after
                 // the session's next transaction.
-                if self.done(from).is_some_and(|done| done <= pair[1].0) {
+                if self.completion_time(from).is_some_and(|done| done <= pair[1].0) {
                     self.add(from, to, DependencyKind::Process, (0, 0));
                 }
             }
@@ -134,7 +134,7 @@ impl<'a> Graph<'a> {
 
     fn add_real_time(&mut self) {
         let count = self.transactions.len() as u32;
-        let mut returns: Vec<(u64, u32)> = (0..count).filter_map(|v| Some((self.done(v)?, v))).collect();
+        let mut returns: Vec<(u64, u32)> = (0..count).filter_map(|v| Some((self.completion_time(v)?, v))).collect();
         returns.sort_unstable();
         self.edges.resize(self.transactions.len() + returns.len(), Vec::new());
         for (moment, &(_, v)) in (count..).zip(&returns) {
@@ -156,7 +156,7 @@ impl<'a> Graph<'a> {
         &self.versions.transactions[self.transactions[v as usize]]
     }
 
-    fn done(&self, v: u32) -> Option<u64> {
+    fn completion_time(&self, v: u32) -> Option<u64> {
         self.transaction(v).done_ns()
     }
 
@@ -174,7 +174,7 @@ impl<'a> Graph<'a> {
     }
 
     /// Describes a cycle: first its transactions, then each edge with its reason.
-    pub(super) fn tell(&self, circle: &[(u32, Edge)]) -> String {
+    pub(super) fn describe_cycle(&self, circle: &[(u32, Edge)]) -> String {
         let mut lines = Vec::new();
         for &(v, _) in circle {
             let line = self.versions.show(self.transactions[v as usize]);

@@ -295,5 +295,5 @@ fn anomaly(graph: &Graph<'_>, circle: &[(u32, Edge)]) -> Anomaly {
         _ if anti.iter().all(|n| before(n) != DependencyKind::ReadWrite) => Kind::GNonadjacent,
         _ => Kind::G2,
     };
-    Anomaly { kind, order, story: graph.tell(circle) }
+    Anomaly { kind, order, story: graph.describe_cycle(circle) }
 }

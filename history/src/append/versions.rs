@@ -70,7 +70,7 @@ impl<'a> Versions<'a> {
 
     /// Returns the values that were appended to the list `key` but that no read contains. They come after all values
     /// that were read.
-    pub(super) fn behind(&self, key: u64) -> &[u64] {
+    pub(super) fn unread_appends(&self, key: u64) -> &[u64] {
         self.behind.get(&key).map_or(&[], Vec::as_slice)
     }
 

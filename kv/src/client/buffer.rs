@@ -148,7 +148,7 @@ impl BufferedWrite {
         if self.is_covered { COVERED } else { 0 }
     }
 
-    fn departure(&self) -> Option<(RowRemoval, u64)> {
+    fn row_removal(&self) -> Option<(RowRemoval, u64)> {
         self.lineage.as_ref()?.departure
     }
 
@@ -161,7 +161,7 @@ impl BufferedWrite {
         let has_row = matches!(write, Write::Put(_) | Write::Insert(_));
         let replaced = (has_row && self.write == Write::Delete).then_some((RowRemoval::Deleted, self.generation));
         let lineage =
-            Lineage { departure: self.departure().or(replaced), origin: self.origin().filter(|_| has_row).cloned() };
+            Lineage { departure: self.row_removal().or(replaced), origin: self.origin().filter(|_| has_row).cloned() };
         (lineage != Lineage::default()).then(|| Box::new(lineage))
     }
 
@@ -337,7 +337,7 @@ impl Buffer {
             let (kind, key, generation) = (kind as i32, key.clone(), dated.generation);
             // If the row's primary key was changed, do not send its new key to the store. The transaction may change
             // the key again later, and the stored one would then be wrong.
-            let row_end = dated.departure().map(|(departure, generation)| {
+            let row_end = dated.row_removal().map(|(departure, generation)| {
                 Box::new(RowEnd { moved: departure != RowRemoval::Deleted, new_key: Bytes::new(), generation })
             });
             Mutation { kind, key, value, seen_ts: dated.seen_ts(), generation, earlier, row_end, ..Mutation::default() }
@@ -402,7 +402,7 @@ impl Buffer {
     /// Returns the generation (sequence number) of the write that has deleted or moved the row that `key` originally
     /// held, if the row has moved or another one has taken its key.
     pub(crate) fn removal(&self, key: &[u8]) -> Option<u64> {
-        self.writes.get(key)?.departure().map(|(_, generation)| generation)
+        self.writes.get(key)?.row_removal().map(|(_, generation)| generation)
     }
 
     pub(crate) fn lock(&mut self, key: Bytes) -> Result<(), Error> {
@@ -513,7 +513,7 @@ impl Buffer {
         let arrivals = writes.iter().filter_map(|(key, dated)| Some((dated.origin()?.clone(), key.clone())));
         let mut new_keys = BTreeMap::from_iter(arrivals);
         let mutation = |(key, dated): (Bytes, BufferedWrite)| {
-            let row_end = dated.departure().map(|(departure, _)| {
+            let row_end = dated.row_removal().map(|(departure, _)| {
                 let new_key = new_keys.remove(&key);
                 let moved = new_key.is_some() || departure == RowRemoval::Untraceable;
                 Box::new(RowEnd { moved, new_key: new_key.unwrap_or_default(), generation: 0 })

@@ -82,8 +82,8 @@ impl Client {
             };
             tracing::debug!(%safe_point, sleepers = clear.len(), "old locks are looked for, but for sleepers that have none");
             for _ in 0..PAGES_PER_SLEEPER_LIST {
-                let has_awake =
-                    hibernated_regions::behind(&clear, &scan.rest.start).is_none_or(|behind| scan.move_to(behind));
+                let has_awake = hibernated_regions::end_of_adjoining(&clear, &scan.rest.start)
+                    .is_none_or(|behind| scan.move_to(behind));
                 if !has_awake || !self.finish_page(&mut scan, &job).await {
                     break 'pass;
                 }

@@ -179,7 +179,7 @@ impl Client {
             if here.bytes().len() >= MAX_REQUEST_BYTES {
                 deadline = self.renewed(deadline, &attempt, &backoff);
             }
-            let Some(reply) = self.settle(attempt, &mut backoff, deadline).await? else { continue };
+            let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
             let Some(kv_response::Body::Load(response)) = reply.response.body else { return Err(wrong_answer("load")) };
             match response.error.map(KeyErrorClass::from) {
                 None => (run, backoff, deadline) = (rest, Backoff::ROUTING, self.deadline()),

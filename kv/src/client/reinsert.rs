@@ -72,7 +72,7 @@ impl Txn {
         if deleted.is_empty() {
             return Ok(());
         }
-        let visible = self.asking().read_many(deleted.keys().cloned().collect(), self.at(snapshot)).await?;
+        let visible = self.read_client().read_many(deleted.keys().cloned().collect(), self.at(snapshot)).await?;
         let reinserted = &mut self.state()?.reinserted;
         for (key, deleted_at) in deleted {
             let value = visible.binary_search_by(|pair| pair.key.cmp(&key)).ok().map(|at| visible[at].value.clone());
@@ -98,7 +98,7 @@ impl Txn {
             let own_value = match self.own(&key) {
                 // This transaction's write may already be at the store. To read only that write, read at the timestamp
                 // of the delete, when the key had no committed value.
-                None if self.has_spilled() => self.asking().read_at(key.clone(), self.at(deleted_at)).await?,
+                None if self.has_spilled() => self.read_client().read_at(key.clone(), self.at(deleted_at)).await?,
                 own_value => own_value.flatten(),
             };
             found.push(ReinsertedKey { key, deleted, own: own_value });

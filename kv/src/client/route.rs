@@ -79,7 +79,7 @@ impl Client {
                 return Ok(route);
             }
             let looked_up = self.inner.pd.region_of(key).await.map_err(|e| e.to_string());
-            let reason = match looked_up.and_then(|status| self.learn(status)) {
+            let reason = match looked_up.and_then(|status| self.handle_status(status)) {
                 Ok(()) => match self.inner.regions.read().locate(key) {
                     Some(route) => return Ok(route),
                     // The cache has rejected PD's region as outdated: PD has not yet heard of a recent split.
@@ -111,7 +111,7 @@ impl Client {
                 };
                 let last_end = found.last().and_then(|s| s.region.as_ref()?.range.as_ref().map(|r| r.end_key.clone()));
                 for status in found {
-                    self.learn(status).map_err(Error::Unavailable)?;
+                    self.handle_status(status).map_err(Error::Unavailable)?;
                 }
                 match last_end {
                     Some(end) if !end.is_empty() && (rest.end.is_empty() || end < rest.end) => rest.start = end,
@@ -124,7 +124,7 @@ impl Client {
         }
     }
 
-    fn learn(&self, status: RegionStatus) -> Result<(), String> {
+    fn handle_status(&self, status: RegionStatus) -> Result<(), String> {
         let leader = status.leader.map(|p| StoreId(p.store_id)).filter(|s| s.0 != 0);
         let region = status.region.ok_or("PD named no region")?;
         let region = Region::try_from(region).map_err(|e| e.to_string())?;
@@ -224,7 +224,7 @@ impl Client {
         loop {
             let route = self.locate(key, deadline).await?;
             let attempt = self.attempt(&route, body(), backoff.patience(), deadline).await;
-            match self.settle(attempt, &mut backoff, deadline).await? {
+            match self.finish_attempt(attempt, &mut backoff, deadline).await? {
                 Some(reply) => return Ok((route, reply)),
                 None => continue,
             }
@@ -258,7 +258,7 @@ impl Client {
                 return Ok((part, reply));
             }
             let attempt = self.attempt_from(&route, from, body(part.clone()), backoff.patience(), deadline).await;
-            if let Some(reply) = self.settle(attempt, &mut backoff, deadline).await? {
+            if let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? {
                 return Ok((part, reply));
             }
         }
@@ -266,7 +266,7 @@ impl Client {
 
     /// Handles the result of one attempt to send a request that is safe to repeat. Returns the reply if there is one.
     /// Returns `None`, after any backoff pause, if the caller should retry. Fails if a retry cannot help.
-    pub(crate) async fn settle(
+    pub(crate) async fn finish_attempt(
         &self,
         attempt: Attempt,
         backoff: &mut Backoff,

@@ -209,7 +209,7 @@ impl State {
     /// Returns the in-memory writes to `range` in key order. Ignores those with a sequence number above `generation`.
     pub(crate) fn own_in(&self, range: &KeyRange, generation: u64) -> Vec<(Bytes, BufferLookup)> {
         let here = self.buffer.range(range, generation);
-        match self.spilled.as_ref().and_then(SpillState::leaving) {
+        match self.spilled.as_ref().and_then(SpillState::batch_in_flight) {
             None => here.collect(),
             Some(leaving) => {
                 let mut all: BTreeMap<Bytes, BufferLookup> = leaving.range(range, generation).collect();
@@ -221,12 +221,13 @@ impl State {
 
     /// Returns the generation (sequence number) and value of the key's last write, if that write is still in memory.
     pub(crate) fn newest_write(&self, key: &[u8]) -> Option<(u64, Option<Bytes>)> {
-        self.buffer.newest_write(key).or_else(|| self.spilled.as_ref()?.leaving()?.newest_write(key))
+        self.buffer.newest_write(key).or_else(|| self.spilled.as_ref()?.batch_in_flight()?.newest_write(key))
     }
 
     /// Returns whether `range` has in-memory writes. Ignores those with a sequence number above `generation`.
     fn has_own_in(&self, range: &KeyRange, generation: u64) -> bool {
-        let mut buffers = std::iter::once(&self.buffer).chain(self.spilled.as_ref().and_then(SpillState::leaving));
+        let mut buffers =
+            std::iter::once(&self.buffer).chain(self.spilled.as_ref().and_then(SpillState::batch_in_flight));
         buffers.any(|buffer| buffer.range(range, generation).next().is_some())
     }
 
@@ -361,7 +362,7 @@ impl Txn {
     }
 
     /// Returns the start timestamp of the same session's other transaction (see `pair_with`), or zero if there is none.
-    pub(crate) fn twin(&self) -> Timestamp {
+    pub(crate) fn paired_start_ts(&self) -> Timestamp {
         self.inner.twin.get().map(PairedTxnId::get).unwrap_or_default()
     }
 
@@ -386,7 +387,7 @@ impl Txn {
     }
 
     /// Returns the client to use for reads and row locks. Under EXPLAIN ANALYZE, it counts its requests in `trips`.
-    pub(crate) fn asking(&self) -> Cow<'_, Client> {
+    pub(crate) fn read_client(&self) -> Cow<'_, Client> {
         match &self.trips {
             None => Cow::Borrowed(&self.inner.client),
             trips => Cow::Owned(Client { trips: trips.clone(), ..self.inner.client.clone() }),
@@ -441,7 +442,7 @@ impl Txn {
             BufferLookup::Gone => Ok(None),
             BufferLookup::Unknown => {
                 let read_ts = self.read_ts().await?;
-                self.asking().read_at(Bytes::copy_from_slice(key), self.at(read_ts)).await
+                self.read_client().read_at(Bytes::copy_from_slice(key), self.at(read_ts)).await
             }
         }
     }
@@ -451,7 +452,7 @@ impl Txn {
     pub async fn get_alone(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         match self.own(key) {
             Some(value) => Ok(value),
-            None if self.read_ts_taken().is_none() && !self.has_spilled() => self.asking().read_latest(key).await,
+            None if self.read_ts_taken().is_none() && !self.has_spilled() => self.read_client().read_latest(key).await,
             None => self.get(key).await,
         }
     }
@@ -479,7 +480,7 @@ impl Txn {
         }
         let found = match requested_keys.is_empty() {
             true => Vec::new(),
-            false => self.asking().read_many(requested_keys, self.at(self.read_ts().await?)).await?,
+            false => self.read_client().read_many(requested_keys, self.at(self.read_ts().await?)).await?,
         };
         if found.len() == keys.len() && found.iter().zip(keys).all(|(pair, key)| pair.key == *key) {
             return Ok(found.into_iter().map(|pair| Some(pair.value)).collect());
@@ -505,7 +506,7 @@ impl Txn {
         let reader = recorded.then(|| self.inner.clone());
         let spills = SpillReadView::new(self.inner.clone(), mark);
         let snapshot = (self.snapshot.clone(), self.inner.from);
-        Scan::new(self.asking().into_owned(), snapshot, options, own_writes, reader, spills)
+        Scan::new(self.read_client().into_owned(), snapshot, options, own_writes, reader, spills)
     }
 
     /// Starts a scan of the keys in `range` that were written or deleted between the snapshot of `earlier` and this

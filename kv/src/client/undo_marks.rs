@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 /// still needs. Clones share the set.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UndoMarks {
-    held: Arc<Mutex<BTreeMap<u64, usize>>>,
+    generations: Arc<Mutex<BTreeMap<u64, usize>>>,
     /// The counter that numbers the transaction's writes. The next write gets this value plus one as its generation.
     generation: Arc<AtomicU64>,
 }
@@ -59,18 +59,18 @@ impl UndoMarks {
     fn hold_in(&self, other: Option<UndoMarks>) -> UndoMark {
         let generation = self.generation.fetch_add(1, Ordering::Relaxed) + 1;
         let all = [Some(self.clone()), other];
-        all.iter().flatten().for_each(|marks| *marks.held.lock().entry(generation).or_default() += 1);
+        all.iter().flatten().for_each(|marks| *marks.generations.lock().entry(generation).or_default() += 1);
         UndoMark(Arc::new(LiveMarks { generation, all, written: Mutex::default() }))
     }
 
     /// Returns the generations of all live `UndoMark`s, sorted.
     pub(crate) fn held(&self) -> Vec<u64> {
-        self.held.lock().keys().copied().collect()
+        self.generations.lock().keys().copied().collect()
     }
 
     /// Returns whether the set is empty: all its savepoints or statements have ended.
     pub(crate) fn is_empty(&self) -> bool {
-        self.held.lock().is_empty()
+        self.generations.lock().is_empty()
     }
 }
 
@@ -100,7 +100,7 @@ impl UndoMark {
 impl Drop for LiveMarks {
     fn drop(&mut self) {
         for marks in self.all.iter().flatten() {
-            let mut generations = marks.held.lock();
+            let mut generations = marks.generations.lock();
             if let Some(count) = generations.get_mut(&self.generation) {
                 *count -= 1;
                 if *count == 0 {

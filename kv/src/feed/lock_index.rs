@@ -118,7 +118,7 @@ impl LockIndex {
     }
 
     /// Narrows the extents by the scans of one request.
-    pub(crate) fn learn(&mut self, mut scans: Vec<ExtentScan>) {
+    pub(crate) fn narrow_extents(&mut self, mut scans: Vec<ExtentScan>) {
         scans.retain(|scan| self.extents.get(&scan.owner).is_some_and(|extent| extent.revision == scan.revision));
         for scan in &scans {
             if let Some(extent) = self.extents.get_mut(&scan.owner) {

@@ -52,7 +52,7 @@ impl<'a> PageReader<'a> {
             query,
             limits,
             locks: LockSearch { snapshot, query, hints: locks, max_records, records: 0, scans: Vec::new() },
-            listed: versions.listed(query),
+            listed: versions.versions_in_interval(query),
             unlisted: &versions.unlisted,
             records: 0,
             bytes: 0,

@@ -158,7 +158,7 @@ pub(crate) struct VersionHints {
 
 impl VersionHints {
     /// Returns a cursor over the listed versions in the interval of `query`.
-    pub(super) fn listed<'a>(&'a self, query: &'a FeedQuery) -> ListedVersions<'a> {
+    pub(super) fn versions_in_interval<'a>(&'a self, query: &'a FeedQuery) -> ListedVersions<'a> {
         let first = |(at, chunk): (usize, &'a Arc<Chunk>)| Some(Reverse((chunk.first_from(&[], query)?, at)));
         let heads = self.chunks.iter().enumerate().filter_map(first).collect();
         ListedVersions { chunks: &self.chunks, query, heads }
@@ -220,7 +220,7 @@ mod tests {
             prop_assert!(log.bytes <= memory_bytes);
             let query = FeedQuery { since: Timestamp(since), until: Timestamp(since + 10), ..FeedQuery::default() };
             let hints = log.hints(&query);
-            let (mut cursor, mut listed, mut from) = (hints.listed(&query), Vec::new(), Vec::new());
+            let (mut cursor, mut listed, mut from) = (hints.versions_in_interval(&query), Vec::new(), Vec::new());
             while let Some(key) = cursor.first_from(&from) {
                 prop_assert!(query.includes(commit_ts_of(key)));
                 from = [key, &[0]].concat();

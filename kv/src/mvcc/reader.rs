@@ -83,13 +83,13 @@ const MANY_KEYS: usize = if cfg!(test) { 2 } else { 16 };
 pub struct Reader<'a> {
     pub(super) snapshot: &'a dyn Snapshot,
     along: Option<RefCell<VersionCursor<'a>>>,
-    known: Vec<(Bytes, LatestState)>,
+    latest_states: Vec<(Bytes, LatestState)>,
 }
 
 impl<'a> Reader<'a> {
     /// Creates a reader over an engine snapshot.
     pub fn new(snapshot: &'a dyn Snapshot) -> Self {
-        Reader { snapshot, along: None, known: Vec::new() }
+        Reader { snapshot, along: None, latest_states: Vec::new() }
     }
 
     /// Creates a reader that is optimized for `keys`. Any key can be read, but many keys are read fastest in ascending
@@ -103,16 +103,19 @@ impl<'a> Reader<'a> {
     /// Gives the reader the newest state of some keys, for example from the row cache, so that it need not look them
     /// up. `known` must be sorted, and agree with the snapshot.
     pub fn knowing(self, latest_states: Vec<(Bytes, LatestState)>) -> Self {
-        Reader { known: latest_states, ..self }
+        Reader { latest_states, ..self }
     }
 
-    fn known(&self, key: &[u8]) -> Option<&LatestState> {
-        self.known.binary_search_by(|(candidate, _)| candidate[..].cmp(key)).ok().map(|at| &self.known[at].1)
+    fn cached_state(&self, key: &[u8]) -> Option<&LatestState> {
+        self.latest_states
+            .binary_search_by(|(candidate, _)| candidate[..].cmp(key))
+            .ok()
+            .map(|at| &self.latest_states[at].1)
     }
 
     /// Returns the lock on `key`, if there is one.
     pub fn lock(&self, key: &[u8]) -> Result<Option<Lock>, MvccError> {
-        if self.known(key).is_some() {
+        if self.cached_state(key).is_some() {
             return Ok(None);
         }
         let Some(record) = self.snapshot.get(Cf::Lock, key)? else { return Ok(None) };
@@ -157,7 +160,7 @@ impl<'a> Reader<'a> {
 
     /// The newest write of a key, of any kind.
     pub fn newest(&self, key: &[u8]) -> Result<Option<NewestWrite>, MvccError> {
-        if let Some(latest) = self.known(key) {
+        if let Some(latest) = self.cached_state(key) {
             return Ok(latest.newest);
         }
         let mut newest = None;
@@ -170,7 +173,7 @@ impl<'a> Reader<'a> {
 
     /// Returns the key's last commit timestamp (zero if none) and its current value.
     pub fn newest_value(&self, key: &[u8]) -> Result<(Timestamp, Option<Bytes>), MvccError> {
-        if let Some(LatestState { newest, value, .. }) = self.known(key) {
+        if let Some(LatestState { newest, value, .. }) = self.cached_state(key) {
             return Ok((newest.map_or(Timestamp::ZERO, |newest| newest.commit_ts), value.clone()));
         }
         let (mut newest, mut value) = (Timestamp::ZERO, None);
@@ -187,7 +190,7 @@ impl<'a> Reader<'a> {
     /// Finds the first commit after `ts` that deleted the key's row or moved it to another key. Returns that commit's
     /// timestamp and what it did, or `None` if the row is still there.
     pub fn row_end(&self, key: &[u8], ts: Timestamp) -> Result<Option<(Timestamp, Box<RowEnd>)>, MvccError> {
-        if self.known(key).and_then(|latest| latest.same_row_since).is_some_and(|since| since <= ts) {
+        if self.cached_state(key).and_then(|latest| latest.same_row_since).is_some_and(|since| since <= ts) {
             return Ok(None);
         }
         let mut oldest = None;

@@ -75,14 +75,14 @@ pub fn scan_page(
     mut row: impl FnMut(&[u8], &[u8]) -> Result<(), MvccError>,
 ) -> Result<(PageEnd, u64), MvccError> {
     let mut versions = VersionScanner::new(snapshot, range, spec)?;
-    let mut window = Window::new(range);
+    let mut window = RowWindow::new(range);
     window.advance(&mut versions, (spec.limit, spec.max_bytes))?;
     let mut locks = LockScanner::new(snapshot, &window.range, spec, seen)?;
     let (mut rows, mut bytes) = (0u64, 0u64);
     // The last key that was processed.
     let mut last = Vec::new();
     loop {
-        if !locks.stands && locks.visited < MAX_VISITED {
+        if !locks.is_valid && locks.visited < MAX_VISITED {
             window.hand_out(spec, (&mut rows, &mut bytes), &mut row)?;
         }
         let key = window.key();
@@ -136,7 +136,7 @@ pub fn scan_page(
 
 /// A batch of consecutive visible rows, read before their locks are checked. `range` is the key range that the batch
 /// covers.
-struct Window {
+struct RowWindow {
     /// The keys and values of all rows, concatenated.
     bytes: Vec<u8>,
     /// For each row, the offsets in `bytes` at which its key and its value end.
@@ -150,11 +150,11 @@ struct Window {
     last: Vec<u8>,
 }
 
-impl Window {
+impl RowWindow {
     /// Creates an empty batch for a scan of `range`. `advance` loads the first rows.
     fn new(range: &KeyRange) -> Self {
         let (bytes, rows, last) = (Vec::new(), Vec::new(), Vec::new());
-        Window { bytes, rows, at: 0, range: KeyRange::default(), rest: Some((range.clone(), Bytes::new())), last }
+        RowWindow { bytes, rows, at: 0, range: KeyRange::default(), rest: Some((range.clone(), Bytes::new())), last }
     }
 
     /// Replaces the batch by the next visible rows. `left` is the number of rows and of bytes that the scan may still
@@ -241,7 +241,7 @@ struct VersionScanner<'a> {
     cursor: Box<dyn Cursor + 'a>,
     spec: ScanSpec,
     /// Whether the cursor is on a record.
-    stands: bool,
+    is_valid: bool,
     /// The user key that the scanner is on; empty before the first one.
     key: Vec<u8>,
     /// Whether `key` is valid. False once the scanner has passed the last key of the range.
@@ -262,8 +262,18 @@ impl<'a> VersionScanner<'a> {
         let stands = if spec.reverse { cursor.seek_to_last()? } else { cursor.seek_to_first()? };
         let (key, copy, seek_to) = (Vec::new(), Vec::new(), Vec::new());
         let (found, visible, visited) = (false, false, 0);
-        let mut versions =
-            VersionScanner { cursor, spec, stands, key, found, visible, value_start: 0, copy, seek_to, visited };
+        let mut versions = VersionScanner {
+            cursor,
+            spec,
+            is_valid: stands,
+            key,
+            found,
+            visible,
+            value_start: 0,
+            copy,
+            seek_to,
+            visited,
+        };
         versions.advance()?;
         Ok(versions)
     }
@@ -329,7 +339,7 @@ impl<'a> VersionScanner<'a> {
             codec::versioned_into(&mut self.seek_to, &self.key, Timestamp::ZERO);
             self.seek_to.push(0);
             self.visited += 1;
-            self.stands = self.cursor.seek(&self.seek_to)?;
+            self.is_valid = self.cursor.seek(&self.seek_to)?;
         }
         Ok(())
     }
@@ -346,7 +356,7 @@ impl<'a> VersionScanner<'a> {
             if steps > STEPS_BEFORE_SEEK {
                 self.find_visible_back()?;
                 self.visited += 1;
-                self.stands = self.cursor.seek_for_prev(&self.key)?;
+                self.is_valid = self.cursor.seek_for_prev(&self.key)?;
                 return Ok(true);
             }
             match self.kind()? {
@@ -361,7 +371,7 @@ impl<'a> VersionScanner<'a> {
             steps += 1;
             if steps > STEPS_BEFORE_SEEK {
                 self.visited += 1;
-                self.stands = self.cursor.seek_for_prev(&self.key)?;
+                self.is_valid = self.cursor.seek_for_prev(&self.key)?;
             } else {
                 self.step_back()?;
             }
@@ -393,7 +403,7 @@ impl<'a> VersionScanner<'a> {
 
     /// Makes the user key under the cursor the current one.
     fn enter(&mut self) -> Result<bool, MvccError> {
-        if !self.stands {
+        if !self.is_valid {
             return Ok(false);
         }
         let Some((user, _)) = codec::split_versioned(self.cursor.key()) else {
@@ -405,7 +415,7 @@ impl<'a> VersionScanner<'a> {
     }
 
     fn on_key(&self) -> bool {
-        self.stands && codec::split_versioned(self.cursor.key()).is_some_and(|(user, _)| user == self.key)
+        self.is_valid && codec::split_versioned(self.cursor.key()).is_some_and(|(user, _)| user == self.key)
     }
 
     fn timestamp(&self) -> Result<Timestamp, MvccError> {
@@ -425,19 +435,19 @@ impl<'a> VersionScanner<'a> {
     fn seek_visible(&mut self) -> Result<(), MvccError> {
         codec::versioned_into(&mut self.seek_to, &self.key, self.spec.read_ts);
         self.visited += 1;
-        self.stands = self.cursor.seek(&self.seek_to)?;
+        self.is_valid = self.cursor.seek(&self.seek_to)?;
         Ok(())
     }
 
     fn step(&mut self) -> Result<(), MvccError> {
         self.visited += 1;
-        self.stands = self.cursor.next()?;
+        self.is_valid = self.cursor.next()?;
         Ok(())
     }
 
     fn step_back(&mut self) -> Result<(), MvccError> {
         self.visited += 1;
-        self.stands = self.cursor.prev()?;
+        self.is_valid = self.cursor.prev()?;
         Ok(())
     }
 }
@@ -447,7 +457,7 @@ struct LockScanner<'a> {
     cursor: Box<dyn Cursor + 'a>,
     spec: ScanSpec,
     seen: &'a BypassedLocks,
-    stands: bool,
+    is_valid: bool,
     visited: usize,
 }
 
@@ -467,7 +477,7 @@ impl<'a> LockScanner<'a> {
         seen: &'a BypassedLocks,
     ) -> Result<Self, MvccError> {
         let cursor = snapshot.cursor(Cf::Lock, &range.start, &range.end);
-        let mut locks = LockScanner { cursor, spec, seen, stands: false, visited: 0 };
+        let mut locks = LockScanner { cursor, spec, seen, is_valid: false, visited: 0 };
         locks.stand_first()?;
         Ok(locks)
     }
@@ -479,7 +489,7 @@ impl<'a> LockScanner<'a> {
     }
 
     fn stand_first(&mut self) -> Result<(), MvccError> {
-        self.stands = if self.spec.reverse { self.cursor.seek_to_last()? } else { self.cursor.seek_to_first()? };
+        self.is_valid = if self.spec.reverse { self.cursor.seek_to_last()? } else { self.cursor.seek_to_first()? };
         Ok(())
     }
 
@@ -487,7 +497,7 @@ impl<'a> LockScanner<'a> {
     /// or that holds a write of the reading transaction itself, and returns it.
     fn up_to(&mut self, key: Option<&[u8]>) -> Result<Option<ScanLockCheck>, MvccError> {
         let mut rollbacks = 0;
-        while self.stands {
+        while self.is_valid {
             let record = self.cursor.value();
             if lock::is_rollback(record) {
                 rollbacks += 1;
@@ -515,7 +525,7 @@ impl<'a> LockScanner<'a> {
             let bound = bound.then(|| {
                 if self.spec.reverse { codec::behind_versions(at).into() } else { Bytes::copy_from_slice(at) }
             });
-            self.stands = if self.spec.reverse { self.cursor.prev()? } else { self.cursor.next()? };
+            self.is_valid = if self.spec.reverse { self.cursor.prev()? } else { self.cursor.next()? };
             if let Some(ahead) = ahead.or(bound.map(ScanLockCheck::Bound)) {
                 return Ok(Some(ahead));
             }
@@ -526,13 +536,13 @@ impl<'a> LockScanner<'a> {
     /// Skips a rollback record. A contended key collects many of them, so this seeks after a few steps.
     fn pass_rollback(&mut self, met: usize) -> Result<(), MvccError> {
         if met <= STEPS_BEFORE_SEEK {
-            self.stands = if self.spec.reverse { self.cursor.prev()? } else { self.cursor.next()? };
+            self.is_valid = if self.spec.reverse { self.cursor.prev()? } else { self.cursor.next()? };
             return Ok(());
         }
         let Some((user, _)) = codec::split_versioned(self.cursor.key()) else {
             return Err(MvccError::corrupt(self.cursor.key(), "too short for a rollback record"));
         };
-        self.stands = if self.spec.reverse {
+        self.is_valid = if self.spec.reverse {
             let user = user.to_vec();
             self.cursor.seek_for_prev(&user)?
         } else {

@@ -22,7 +22,7 @@ type Record<'a> = (&'a [u8], &'a [u8]);
 pub(super) struct VersionCursor<'a> {
     cursor: Box<dyn Cursor + 'a>,
     range: KeyRange,
-    stands: bool,
+    is_valid: bool,
     /// The target of the last `seek`, if any. A later target at or above it can be reached by stepping forward.
     floor: Option<Vec<u8>>,
     /// The number of engine seeks since stepping with `next` last paid off. A high count means that the requested keys
@@ -37,7 +37,7 @@ impl<'a> VersionCursor<'a> {
         VersionCursor {
             cursor: snapshot.cursor(Cf::Data, &range.start, &range.end),
             range,
-            stands: false,
+            is_valid: false,
             floor: None,
             seeks: 0,
         }
@@ -51,15 +51,15 @@ impl<'a> VersionCursor<'a> {
     pub(super) fn seek(&mut self, target: &[u8]) -> Result<Option<Record<'_>>, EngineError> {
         let (is_ahead, mut steps) = (self.floor.as_deref().is_some_and(|floor| floor <= target), 0);
         let limit = if self.seeks % SEEKS_FOR_A_TRIAL < 3 { STEPS_BEFORE_SEEK } else { SPARSE_STEPS };
-        while is_ahead && self.stands && self.cursor.key() < target && steps < limit {
-            (self.stands, steps) = (self.cursor.next()?, steps + 1);
+        while is_ahead && self.is_valid && self.cursor.key() < target && steps < limit {
+            (self.is_valid, steps) = (self.cursor.next()?, steps + 1);
         }
-        if !is_ahead || (self.stands && self.cursor.key() < target) {
-            (self.stands, self.seeks) = (self.cursor.seek(target)?, self.seeks + 1);
+        if !is_ahead || (self.is_valid && self.cursor.key() < target) {
+            (self.is_valid, self.seeks) = (self.cursor.seek(target)?, self.seeks + 1);
         } else if steps > SPARSE_STEPS {
             self.seeks = 0;
         }
         target.clone_into(self.floor.get_or_insert_default());
-        Ok(self.stands.then(|| (self.cursor.key(), self.cursor.value())))
+        Ok(self.is_valid.then(|| (self.cursor.key(), self.cursor.value())))
     }
 }

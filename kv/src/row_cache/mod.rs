@@ -212,7 +212,7 @@ impl RowCache {
         reverse: bool,
         accept: impl FnMut(&[u8], &[u8]) -> bool,
     ) -> ScanStop {
-        let segment = if reverse { self.reaching(&rest.end) } else { self.holding(&rest.start) };
+        let segment = if reverse { self.segment_before(&rest.end) } else { self.holding(&rest.start) };
         segment.map_or(ScanStop::Gap, |segment| segment.scan(rest, (ts, self.pruning(ts)), reverse, accept))
     }
 
@@ -253,7 +253,7 @@ impl RowCache {
     }
 
     /// Returns the segment that holds the keys just below `end`. An empty `end` means the end of the key space.
-    fn reaching(&self, end: &[u8]) -> Option<&Segment> {
+    fn segment_before(&self, end: &[u8]) -> Option<&Segment> {
         let upper = if end.is_empty() { Bound::Unbounded } else { Bound::Excluded(end) };
         let (_, segment) = self.segments.range::<[u8], _>((Bound::Unbounded, upper)).next_back()?;
         segment.reaches(end).then_some(segment)
@@ -330,17 +330,17 @@ impl RowCache {
             match op {
                 WriteOp::Put(Cf::Data, key, record) => {
                     let Some((key, ts)) = codec::split_versioned(key) else { continue };
-                    self.follow(key, |segment| segment.put_version(key, ts, record));
+                    self.on_write(key, |segment| segment.put_version(key, ts, record));
                 }
                 WriteOp::Delete(Cf::Data, key) => {
                     let Some((key, ts)) = codec::split_versioned(key) else { continue };
-                    self.follow(key, |segment| segment.outlives(key, ts));
+                    self.on_write(key, |segment| segment.outlives(key, ts));
                 }
-                WriteOp::Put(Cf::Lock, key, record) if !lock::is_rollback(record) => self.follow(key, |segment| {
+                WriteOp::Put(Cf::Lock, key, record) if !lock::is_rollback(record) => self.on_write(key, |segment| {
                     segment.lock(key);
                     true
                 }),
-                WriteOp::Delete(Cf::Lock, key) => self.follow(key, |segment| {
+                WriteOp::Delete(Cf::Lock, key) => self.on_write(key, |segment| {
                     segment.unlock(key);
                     true
                 }),
@@ -363,7 +363,7 @@ impl RowCache {
 
     /// Handles a write of `key`: records it for the segments that are being loaded, and applies `change` to the cached
     /// segment that holds the key. Drops that segment if `change` returns false.
-    fn follow(&mut self, key: &[u8], change: impl FnOnce(&mut Segment) -> bool) {
+    fn on_write(&mut self, key: &[u8], change: impl FnOnce(&mut Segment) -> bool) {
         for watch in self.watches.values_mut().filter(|watch| *watch.start <= *key) {
             if watch.first_written.as_deref().is_none_or(|first| key < first) {
                 watch.first_written = Some(key.to_vec());

@@ -213,7 +213,7 @@ impl RowLocks {
         grants: &mut Vec<Grant>,
     ) -> AcquireOutcome {
         self.sweep(now);
-        self.bury(claim.owner, now, grants);
+        self.release_expired(claim.owner, now, grants);
         let LockRequest { owner, mode, until, label, twin, downgrades } = claim;
         let (part, is_full) = (LockHolder { owner, mode, place }, self.rows.len() >= MAX_ROWS);
         let claimed = match self.rows.entry(key.clone()) {
@@ -315,7 +315,7 @@ impl RowLocks {
         if !holds {
             self.forget(owner, key);
         }
-        self.settle(key, &mut grants);
+        self.grant_waiters(key, &mut grants);
         grants
     }
 
@@ -342,7 +342,7 @@ impl RowLocks {
     /// Extends the owner's locks until `until`. If they have already expired, releases them instead.
     pub fn keep(&mut self, owner: Timestamp, until: Instant, now: Instant) -> Vec<Grant> {
         let mut grants = Vec::new();
-        self.bury(owner, now, &mut grants);
+        self.release_expired(owner, now, &mut grants);
         if let Some(entry) = self.owners.get_mut(&owner) {
             entry.until = entry.until.max(until);
         }
@@ -351,7 +351,7 @@ impl RowLocks {
 
     /// Releases all locks of the transaction `owner` if they have expired. A late keep-alive must not revive them,
     /// because other transactions may have written the rows since.
-    fn bury(&mut self, owner: Timestamp, now: Instant, grants: &mut Vec<Grant>) {
+    fn release_expired(&mut self, owner: Timestamp, now: Instant, grants: &mut Vec<Grant>) {
         let dead = self.owners.get(&owner).filter(|entry| entry.until <= now);
         if let Some(keys) = dead.map(|entry| BTreeSet::from_iter(entry.keys.iter().cloned())) {
             grants.extend(self.release(owner, &keys));
@@ -446,7 +446,7 @@ impl RowLocks {
         let stays = |owner: &Timestamp| row.holders.iter().chain(&row.queue).any(|part| part.owner == *owner);
         let gone: Vec<Timestamp> = holders.into_iter().chain(waiting).filter(|owner| !stays(owner)).collect();
         gone.into_iter().for_each(|owner| self.forget(owner, key));
-        self.settle(key, grants);
+        self.grant_waiters(key, grants);
     }
 
     fn forget(&mut self, owner: Timestamp, key: &Bytes) {
@@ -465,14 +465,14 @@ impl RowLocks {
         row.holders.retain(|part| !gone(part));
         row.queue.retain(|part| !gone(part));
         if !row.queue.is_empty() {
-            self.settle(key, grants);
+            self.grant_waiters(key, grants);
         } else if row.holders.is_empty() {
             entry.remove();
         }
     }
 
     /// Grants the row's waiting requests that no longer conflict, and removes the row if it has no holders or waiters.
-    fn settle(&mut self, key: &Bytes, grants: &mut Vec<Grant>) {
+    fn grant_waiters(&mut self, key: &Bytes, grants: &mut Vec<Grant>) {
         let Some(row) = self.rows.get_mut(key) else { return };
         grants.extend(row.grant().into_iter().map(|owner| Grant { owner, key: key.clone() }));
         if row.holders.is_empty() && row.queue.is_empty() {

@@ -119,7 +119,8 @@ impl Call<'_> {
     /// Handles a restarted node's announcement: refuses new writes of its earlier processes, and waits for running
     /// ones.
     pub(super) async fn outlive(&self) -> Result<Reply, RegionError> {
-        self.within("waiting for writes of earlier processes", self.inner.callers.outlived(self.caller)).await?;
+        self.before_deadline("waiting for writes of earlier processes", self.inner.callers.outlived(self.caller))
+            .await?;
         Ok(reply(Body::Outlive(OutliveResponse {})))
     }
 

@@ -72,7 +72,7 @@ impl Call<'_> {
         // only while it stays the leader.
         let RegionSnapshot { region, term, .. } = self.snapshot().await?;
         let ranges = RangeSet::from_iter(query.ranges.within(&region.range));
-        self.within("waiting for a write in flight", self.writes_ended(query, &ranges)).await?;
+        self.before_deadline("waiting for a write in flight", self.writes_ended(query, &ranges)).await?;
         let locks = self.lock_hints(query, &ranges).await;
         let snapshot = self.snapshot().await?;
         if snapshot.term != term {
@@ -173,7 +173,7 @@ impl Call<'_> {
         let versions = index.lock().version_hints(query);
         let mut reader = PageReader::new((locks, snapshot, &versions), query, limits);
         let pages = regions.iter().map(|range| reader.read_region(range)).collect::<Result<Vec<_>, _>>()?;
-        index.lock().locks().learn(reader.finish());
+        index.lock().locks().narrow_extents(reader.finish());
         Ok(pages)
     }
 }

@@ -35,7 +35,7 @@ use crate::{Reply, planted::Planted};
 
 use super::{
     Call, Service, check_keys,
-    read::{get_refused, reply, scan_refused, seen},
+    read::{bypassed_locks, get_refused, reply, scan_refused},
 };
 
 /// How far the timestamp published for follower reads lags behind PD's time. Without the lag, publishing it would push
@@ -119,7 +119,7 @@ impl Call<'_> {
         if let Err(refused) = self.check_age(read_ts).await? {
             return Ok(Some(get_refused(refused)));
         }
-        let seen = seen(request.own, request.passed.clone());
+        let seen = bypassed_locks(request.own, request.passed.clone());
         match self.read_keys(&snapshot, (request.keys.clone(), Vec::new()), read_ts, &seen) {
             Ok(Ok(pairs)) => Ok(Some(self.of_the_past(reply(Body::Get(GetResponse { pairs, ..Default::default() }))))),
             Ok(Err(_locked)) => self.for_the_leader_to_clear(),

@@ -27,8 +27,8 @@ impl Call<'_> {
             return Ok(answer(SleepersResponse { error: Some(refused), ..Default::default() }));
         }
         self.inner.safe_point.raise(safe_point);
-        self.within("waiting for older writes", self.inner.safe_point.writes_ended(safe_point)).await?;
-        let (replicas, engine) = self.within("looking at the replicas", self.inner.store.look()).await?;
+        self.before_deadline("waiting for older writes", self.inner.safe_point.writes_ended(safe_point)).await?;
+        let (replicas, engine) = self.before_deadline("looking at the replicas", self.inner.store.look()).await?;
         let older = Reader::new(&*engine)
             .locks_where(&KeyRange::default(), MAX_LOCKS_VISITED, |lock| lock.start_ts < safe_point);
         let (locks, resume) = match older {

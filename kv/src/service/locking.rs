@@ -369,7 +369,7 @@ impl Call<'_> {
     ) -> Result<Result<LockRowsResponse, (Bytes, Lock)>, RegionError> {
         let owner = Timestamp(request.start_ts);
         let held_keys: Vec<Bytes> = request.keys.iter().filter(|key| !unlocked.contains_key(*key)).cloned().collect();
-        let turn = self.within("waiting for latches", self.inner.turns.take(&held_keys)).await?;
+        let turn = self.before_deadline("waiting for latches", self.inner.turns.take(&held_keys)).await?;
         let snapshot = self.snapshot().await?;
         // If the term has changed, another store may have led in between, and the row locks are void.
         let claimed: Vec<Bytes> = held_keys.iter().filter(|key| !own_keys.contains(*key)).cloned().collect();

@@ -351,7 +351,7 @@ impl Inner {
 
 impl Call<'_> {
     /// Waits for `future`, at most until the deadline.
-    async fn within<T>(&self, description: &str, future: impl Future<Output = T>) -> Result<T, RegionError> {
+    async fn before_deadline<T>(&self, description: &str, future: impl Future<Output = T>) -> Result<T, RegionError> {
         let mut future = pin!(future);
         // Most futures are ready at once, so poll before setting a timer.
         if let std::task::Poll::Ready(done) = futures::poll!(future.as_mut()) {
@@ -370,7 +370,7 @@ impl Call<'_> {
     /// Forwards a request to this node's SQL gateway.
     async fn gateway(&self, request: GatewayRequest) -> Result<Reply, RegionError> {
         let answer = match self.inner.node.gateway.get() {
-            Some(gateway) => self.within("asking the gateway", gateway.call(request)).await?,
+            Some(gateway) => self.before_deadline("asking the gateway", gateway.call(request)).await?,
             None => Default::default(),
         };
         let body = Some(kv_response::Body::Gateway(answer));
@@ -394,7 +394,7 @@ impl Call<'_> {
         }
         match view {
             Some(view) => view,
-            None => self.within("asking the quorum", store.snapshot(&self.target)).await?,
+            None => self.before_deadline("asking the quorum", store.snapshot(&self.target)).await?,
         }
     }
 }

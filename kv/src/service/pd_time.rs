@@ -21,19 +21,19 @@ pub(super) struct PdTime {
     pd: Arc<dyn Pd>,
     clock: Arc<dyn Clock>,
     /// The newest timestamp fetched from PD, and the local time at which it was requested.
-    seen: RwLock<(Timestamp, Instant)>,
+    newest_fetched: RwLock<(Timestamp, Instant)>,
 }
 
 impl PdTime {
     pub(super) fn new(pd: Arc<dyn Pd>, clock: Arc<dyn Clock>) -> Self {
-        PdTime { pd, clock, seen: RwLock::default() }
+        PdTime { pd, clock, newest_fetched: RwLock::default() }
     }
 
     /// Returns a timestamp above every one that PD has issued before.
     pub(super) async fn fresh(&self) -> Result<Timestamp, PdError> {
         let requested_at = self.clock.now();
         let ts = self.pd.timestamp().await?;
-        let mut seen = self.seen.write();
+        let mut seen = self.newest_fetched.write();
         if ts > seen.0 {
             *seen = (ts, requested_at);
         }
@@ -55,7 +55,7 @@ impl PdTime {
     }
 
     pub(super) fn is_plausible(&self, ts: Timestamp) -> bool {
-        let (seen, at) = *self.seen.read();
+        let (seen, at) = *self.newest_fetched.read();
         if ts <= seen {
             return true;
         }

@@ -75,7 +75,7 @@ impl Call<'_> {
             let pairs = request.keys.into_iter().zip(cached).filter_map(pair).collect();
             return Ok(reply(Body::Get(GetResponse { pairs, ..Default::default() })));
         };
-        let seen = seen(request.own, request.passed);
+        let seen = bypassed_locks(request.own, request.passed);
         let unknown = request.keys.iter().zip(&cached).filter(|(_, value)| value.is_none());
         let missed = Vec::from_iter(unknown.map(|(key, _)| key.clone()).take(MISSES_OF_A_REQUEST));
         Ok(match self.read_keys(&snapshot, (request.keys, cached), at, &seen) {
@@ -151,7 +151,7 @@ impl Call<'_> {
     }
 
     pub(super) fn page(&self, snapshot: &RegionSnapshot, range: &KeyRange, request: &ScanRequest) -> Reply {
-        let seen = seen(request.own, request.passed.clone());
+        let seen = bypassed_locks(request.own, request.passed.clone());
         let page = match request.pushdown.is_empty() {
             true => plain_page(snapshot, range, request, &seen),
             false => self.pushed_page(snapshot, range, request, &seen),
@@ -175,7 +175,7 @@ impl Call<'_> {
                 return Ok(answer(FindLocksResponse { error: Some(refused), ..Default::default() }));
             }
             self.inner.safe_point.raise(safe_point);
-            self.within("waiting for older writes", self.inner.safe_point.writes_ended(safe_point)).await?;
+            self.before_deadline("waiting for older writes", self.inner.safe_point.writes_ended(safe_point)).await?;
         }
         let snapshot = self.snapshot().await?;
         if !snapshot.region.range.covers(&range) {
@@ -231,7 +231,7 @@ impl Call<'_> {
         let concurrency = &self.inner.concurrency;
         concurrency.raise(read_ts);
         while let Some(write) = in_flight(concurrency, read_ts) {
-            self.within("waiting for a write in flight", write.done()).await?;
+            self.before_deadline("waiting for a write in flight", write.done()).await?;
         }
         if self.resolves {
             self.publish(read_ts);
@@ -244,7 +244,7 @@ impl Call<'_> {
     async fn announce_newest(&self, key: &Bytes) -> Result<(), RegionError> {
         match self.inner.concurrency.read_newest(key) {
             Some(write) if !self.inner.plant.has(Planted::PassWritesInFlight) => {
-                self.within("waiting for a write in flight", write.done()).await
+                self.before_deadline("waiting for a write in flight", write.done()).await
             }
             _ => Ok(()),
         }
@@ -255,7 +255,7 @@ impl Call<'_> {
         if self.inner.plant.has(Planted::GcUnderReader) {
             return Ok(Ok(()));
         }
-        match self.within("asking PD for the safe point", self.inner.safe_point.check(ts)).await? {
+        match self.before_deadline("asking PD for the safe point", self.inner.safe_point.check(ts)).await? {
             Ok(Ok(())) => Ok(Ok(())),
             Ok(Err(old)) => Ok(Err(KeyError { kind: Some(Kind::SnapshotTooOld(old)) })),
             Err(pd) => Err(RegionError::server_busy(&format!("{pd}; the queue for it"), super::BUSY_BACKOFF_MS)),
@@ -264,7 +264,8 @@ impl Call<'_> {
 
     /// Refuses a timestamp that PD cannot have issued.
     pub(super) async fn check_timestamp(&self, ts: Timestamp) -> Result<Result<(), KeyError>, RegionError> {
-        let checked = self.within("asking PD whether it issued a timestamp", self.inner.pd_time.check(ts)).await?;
+        let checked =
+            self.before_deadline("asking PD whether it issued a timestamp", self.inner.pd_time.check(ts)).await?;
         match checked {
             Ok(Ok(())) => Ok(Ok(())),
             Ok(Err(bad)) => Ok(Err(KeyError { kind: Some(Kind::BadTimestamp(bad)) })),
@@ -273,7 +274,7 @@ impl Call<'_> {
     }
 }
 
-pub(super) fn seen(own_writes: Option<OwnWrites>, passed: Vec<u64>) -> BypassedLocks {
+pub(super) fn bypassed_locks(own_writes: Option<OwnWrites>, passed: Vec<u64>) -> BypassedLocks {
     BypassedLocks { own: own_writes.map(|writes| (Timestamp(writes.start_ts), writes.generation)), passed }
 }
 

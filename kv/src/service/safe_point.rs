@@ -94,7 +94,7 @@ impl SafePoint {
     /// Checks that an engine snapshot taken before this call still has all versions visible at `ts`.
     pub(super) async fn check(&self, ts: Timestamp) -> Result<Result<(), wire::SnapshotTooOld>, PdError> {
         if !self.holds() {
-            self.ask().await?;
+            self.request_grant().await?;
         }
         let safe_point = self.refuse_below();
         Ok(if ts >= safe_point { Ok(()) } else { Err(wire::SnapshotTooOld { ts: ts.0, safe_point: safe_point.0 }) })
@@ -109,7 +109,7 @@ impl SafePoint {
         (self.clock.now().0.as_nanos() as u64) < self.good_until.load(Ordering::SeqCst)
     }
 
-    async fn ask(&self) -> Result<(), PdError> {
+    async fn request_grant(&self) -> Result<(), PdError> {
         let _asking = self.asking.lock().await;
         if self.holds() {
             return Ok(());

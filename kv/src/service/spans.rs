@@ -17,7 +17,7 @@ use raftstore::RegionSnapshot;
 use super::{
     Call,
     caches::cache_fill::MISSES_OF_A_REQUEST,
-    read::{page_reply, reply, scan_refused, seen, spec},
+    read::{bypassed_locks, page_reply, reply, scan_refused, spec},
 };
 use crate::{
     PackedRows, Reply, SHORT_SCAN_ROWS, codec,
@@ -35,9 +35,9 @@ const MAX_SPANS: usize = 4096;
 const FIRST_BYTES: usize = 2048;
 
 /// The scan results of one request, one page of rows for each key range, while they are being built.
-struct Pages {
+struct SpanPages {
     spec: ScanSpec,
-    seen: BypassedLocks,
+    bypassed_locks: BypassedLocks,
     keys_only: bool,
     uses_cache: bool,
     buffer: Vec<u8>,
@@ -49,12 +49,12 @@ struct Pages {
     missed_spans: usize,
 }
 
-impl Pages {
+impl SpanPages {
     fn new(spec: ScanSpec, seen: BypassedLocks, keys_only: bool) -> Self {
         let buffer = Vec::with_capacity(FIRST_BYTES);
-        Pages {
+        SpanPages {
             spec,
-            seen,
+            bypassed_locks: seen,
             keys_only,
             uses_cache: true,
             buffer,
@@ -88,18 +88,18 @@ impl Call<'_> {
         let ScanSpansRequest { spans, read_ts, limit, max_bytes, reverse, own, passed } = request;
         let spans = Vec::from_iter(spans.into_iter().take(MAX_SPANS).map(KeyRange::from));
         let spec = spec(&ScanRequest { read_ts, limit, max_bytes, reverse, ..ScanRequest::default() });
-        let seen = seen(own, passed);
+        let seen = bypassed_locks(own, passed);
         if self.any_replica
-            && let Some(reply) = Box::pin(self.spans_past(&spans, Pages::new(spec, seen.clone(), false))).await?
+            && let Some(reply) = Box::pin(self.spans_past(&spans, SpanPages::new(spec, seen.clone(), false))).await?
         {
             return Ok(reply);
         }
-        Ok(reply(Body::ScanSpans(self.spans_as_leader(spans, Pages::new(spec, seen, false)).await?)))
+        Ok(reply(Body::ScanSpans(self.spans_as_leader(spans, SpanPages::new(spec, seen, false)).await?)))
     }
 
     /// Serves a plain scan: one with neither `pushdown` nor `changed_after`. Only such scans use the row cache.
     pub(super) async fn plain_scan(&self, range: KeyRange, request: ScanRequest) -> Result<Reply, RegionError> {
-        let pages = Pages::new(spec(&request), seen(request.own, request.passed), request.keys_only);
+        let pages = SpanPages::new(spec(&request), bypassed_locks(request.own, request.passed), request.keys_only);
         let ScanSpansResponse { rows, mut pages, error } = self.spans_as_leader(vec![range], pages).await?;
         if let Some(error) = error {
             return Ok(scan_refused(error));
@@ -112,17 +112,18 @@ impl Call<'_> {
     }
 
     /// Scans `spans` as a follower read. Returns `None` if the caller must serve them as a leader read instead.
-    async fn spans_past(&self, spans: &[KeyRange], pages: Pages) -> Result<Option<Reply>, RegionError> {
+    async fn spans_past(&self, spans: &[KeyRange], pages: SpanPages) -> Result<Option<Reply>, RegionError> {
         let Some(snapshot) = self.past_snapshot(pages.spec.read_ts) else { return self.for_the_leader() };
         check_spans(&snapshot.region, spans)?;
-        let response = self.read_spans(spans.to_vec(), Pages { uses_cache: false, ..pages }, Some(snapshot)).await?;
+        let response =
+            self.read_spans(spans.to_vec(), SpanPages { uses_cache: false, ..pages }, Some(snapshot)).await?;
         match response.error {
             Some(KeyError { kind: Some(Kind::Locked(_)) }) => self.for_the_leader_to_clear(),
             _ => Ok(Some(self.of_the_past(reply(Body::ScanSpans(response))))),
         }
     }
 
-    async fn spans_as_leader(&self, spans: Vec<KeyRange>, pages: Pages) -> Result<ScanSpansResponse, RegionError> {
+    async fn spans_as_leader(&self, spans: Vec<KeyRange>, pages: SpanPages) -> Result<ScanSpansResponse, RegionError> {
         let announce = self.announce_read(pages.spec.read_ts, |concurrency, ts| {
             spans.iter().find_map(|span| concurrency.in_flight_in(span, ts))
         });
@@ -140,7 +141,7 @@ impl Call<'_> {
     async fn read_spans(
         &self,
         spans: Vec<KeyRange>,
-        mut pages: Pages,
+        mut pages: SpanPages,
         mut snapshot: Option<RegionSnapshot>,
     ) -> Result<ScanSpansResponse, RegionError> {
         let (mut extents, mut error) = (Vec::with_capacity(spans.len()), None);
@@ -180,7 +181,7 @@ impl Call<'_> {
     fn read_span(
         &self,
         rest: &mut KeyRange,
-        pages: &mut Pages,
+        pages: &mut SpanPages,
         snapshot: Option<&RegionSnapshot>,
     ) -> Result<Option<PageEnd>, MvccError> {
         let ScanSpec { read_ts, reverse, .. } = pages.spec;
@@ -213,7 +214,7 @@ impl Call<'_> {
                 },
                 (ScanStop::Unknown(key), Some(snapshot)) => (key, snapshot),
             };
-            match self.reader(snapshot).read(&key, read_ts, &pages.seen)? {
+            match self.reader(snapshot).read(&key, read_ts, &pages.bypassed_locks)? {
                 Ok(value) => value.iter().for_each(|value| pages.push(&key, value)),
                 Err(lock) => return Ok(Some(PageEnd::Locked(lock))),
             }
@@ -227,7 +228,7 @@ impl Call<'_> {
     fn scan_gap(
         &self,
         rest: &mut KeyRange,
-        pages: &mut Pages,
+        pages: &mut SpanPages,
         snapshot: &RegionSnapshot,
     ) -> Result<Option<PageEnd>, MvccError> {
         let ScanSpec { read_ts, reverse, .. } = pages.spec;
@@ -250,11 +251,11 @@ impl Call<'_> {
     fn scan_row_store(
         &self,
         rest: &KeyRange,
-        pages: &mut Pages,
+        pages: &mut SpanPages,
         snapshot: &RegionSnapshot,
     ) -> Result<PageEnd, MvccError> {
         let (limit, max_bytes) = (pages.spec.limit - pages.rows, pages.spec.max_bytes - pages.bytes);
-        let (spec, seen) = (ScanSpec { limit, max_bytes, ..pages.spec }, pages.seen.clone());
+        let (spec, seen) = (ScanSpec { limit, max_bytes, ..pages.spec }, pages.bypassed_locks.clone());
         let (end, _) = scan_page(&*snapshot.engine, rest, spec, &seen, |key, value| {
             pages.push(key, value);
             Ok(())

@@ -88,7 +88,7 @@ impl Call<'_> {
             concurrency.raise(commit_ts);
         }
         while let Some(write) = spans.iter().find_map(|span| concurrency.in_flight_before(chosen, span)) {
-            self.within("waiting for a write in flight", write.done()).await?;
+            self.before_deadline("waiting for a write in flight", write.done()).await?;
         }
         // Take a new snapshot, which includes the writes just waited for. Its term needs no check: if the leader has
         // changed since the first snapshot, the proposal is refused.

@@ -34,7 +34,7 @@ pub(super) struct LatchedSnapshot {
     pub(super) turn: LatchGuard,
     pub(super) snapshot: RegionSnapshot,
     /// Set for a prewrite. While it is held, garbage collection's search for old locks waits for this write.
-    begun: Option<PrewriteGuard>,
+    prewrite_guard: Option<PrewriteGuard>,
     writes: WriteGuard,
 }
 
@@ -66,7 +66,7 @@ impl Call<'_> {
             return Ok(answer(txn::prewrite_failed(refused)));
         }
         let begun = self.inner.safe_point.begin_write(Timestamp(request.start_ts));
-        let stage = LatchedSnapshot { begun: Some(begun), ..self.stage(&keys).await? };
+        let stage = LatchedSnapshot { prewrite_guard: Some(begun), ..self.stage(&keys).await? };
         if let Err(refused) = self.check_age(Timestamp(request.start_ts)).await? {
             let refused = txn::prewrite_too_old(&self.reader(&stage.snapshot), &request, refused);
             let response = refused.unwrap_or_else(|fault| txn::prewrite_failed(fault.into()));
@@ -174,7 +174,7 @@ impl Call<'_> {
     }
 
     pub(super) async fn fresh_timestamp(&self) -> Result<Timestamp, RegionError> {
-        let fresh = self.within("asking PD for a timestamp", self.inner.pd_time.fresh()).await?;
+        let fresh = self.before_deadline("asking PD for a timestamp", self.inner.pd_time.fresh()).await?;
         fresh.map_err(|pd| RegionError::server_busy(&format!("{pd}; for a commit timestamp"), super::BUSY_BACKOFF_MS))
     }
 
@@ -284,7 +284,7 @@ impl Call<'_> {
         }
         // Exclude all other writes. A commit copies its values out of its locks when it is applied, so this delete must
         // not remove those locks in between.
-        let turn = self.within("waiting for latches", self.inner.turns.take_all()).await?;
+        let turn = self.before_deadline("waiting for latches", self.inner.turns.take_all()).await?;
         let snapshot = self.snapshot().await?;
         if !snapshot.region.range.covers(&range) {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
@@ -324,11 +324,11 @@ impl Call<'_> {
     }
 
     async fn stage(&self, keys: &[Bytes]) -> Result<LatchedSnapshot, RegionError> {
-        let turn = self.within("waiting for latches", self.inner.turns.take(keys)).await?;
+        let turn = self.before_deadline("waiting for latches", self.inner.turns.take(keys)).await?;
         let writes = self.begin_write()?;
         let snapshot = self.snapshot().await?;
         check_keys(&snapshot.region, keys.iter().map(|k| k.as_ref()))?;
-        Ok(LatchedSnapshot { turn, snapshot, begun: None, writes })
+        Ok(LatchedSnapshot { turn, snapshot, prewrite_guard: None, writes })
     }
 
     pub(super) fn reader<'s>(&self, snapshot: &'s RegionSnapshot) -> Reader<'s> {
@@ -344,7 +344,7 @@ impl Call<'_> {
         if batch.is_empty() {
             return Ok(());
         }
-        let LatchedSnapshot { turn, snapshot, begun, writes } = stage;
+        let LatchedSnapshot { turn, snapshot, prewrite_guard: begun, writes } = stage;
         let planted = self.inner.plant.has(Planted::UnlockRefusedCommit);
         let then = move |applied| {
             // Release the in-memory locks, then the latches, then the row locks: the next latch holder must not find
@@ -371,7 +371,7 @@ impl Call<'_> {
         let inner = self.inner;
         let target = Target { term: Some(snapshot.term), ..self.target };
         let proposal = Proposal::start(inner.store.clone(), inner.spawn.clone(), target, batch, then);
-        match self.within("replicating", proposal).await {
+        match self.before_deadline("replicating", proposal).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(ProposeError::Region(error))) => Err(error),
             Ok(Err(ProposeError::Unknown(reason))) => Err(RegionError::outcome_unknown(reason)),

@@ -101,7 +101,7 @@ pub struct SpacePage {
 pub struct Namespaces {
     client: Client,
     /// A cache of namespaces, which never change once they are created.
-    known: Arc<RwLock<BTreeMap<String, Namespace>>>,
+    cache: Arc<RwLock<BTreeMap<String, Namespace>>>,
 }
 
 fn corrupt(description: &str) -> SpaceError {
@@ -155,7 +155,7 @@ pub fn check_keys(keys: &[Bytes]) -> Result<()> {
 impl Namespaces {
     /// Creates the namespace API on top of `client`.
     pub fn new(client: Client) -> Namespaces {
-        Namespaces { client, known: Arc::default() }
+        Namespaces { client, cache: Arc::default() }
     }
 
     /// Creates a namespace. Also succeeds if it already exists in the same mode.
@@ -175,7 +175,7 @@ impl Namespaces {
         let key = keys::registry_key(name);
         if let Some(record) = txn.get(&key).await? {
             let (found, keyspace) = keys::decode_namespace(&record).ok_or_else(|| corrupt("a namespace"))?;
-            let namespace = self.learn(Namespace { name: name.into(), mode: found, keyspace });
+            let namespace = self.cache_namespace(Namespace { name: name.into(), mode: found, keyspace });
             return if found == mode { Ok(namespace) } else { Err(SpaceError::OtherMode(name.into())) };
         }
         let id = self.client.pd().alloc_ids(1).await.map_err(Error::from)?;
@@ -185,24 +185,24 @@ impl Namespaces {
         // Another client may have just created this namespace. Make that error retryable: the next attempt finds it.
         let again = |e| if matches!(e, Error::AlreadyExists { .. }) { Error::Aborted } else { e };
         txn.commit(OWN_START).await.map_err(again)?;
-        Ok(self.learn(Namespace { name: name.into(), mode, keyspace }))
+        Ok(self.cache_namespace(Namespace { name: name.into(), mode, keyspace }))
     }
 
-    fn learn(&self, namespace: Namespace) -> Namespace {
-        self.known.write().insert(namespace.name.clone(), namespace.clone());
+    fn cache_namespace(&self, namespace: Namespace) -> Namespace {
+        self.cache.write().insert(namespace.name.clone(), namespace.clone());
         namespace
     }
 
     /// Looks up a namespace by name. Fails with `SpaceError::NoNamespace` if there is none.
     pub async fn find(&self, name: &str) -> Result<Namespace> {
-        if let Some(cached) = self.known.read().get(name) {
+        if let Some(cached) = self.cache.read().get(name) {
             return Ok(cached.clone());
         }
         keys::check_name(name).map_err(SpaceError::Bad)?;
         let record = self.client.get_latest(&keys::registry_key(name)).await?;
         let record = record.ok_or_else(|| SpaceError::NoNamespace(name.into()))?;
         let (mode, keyspace) = keys::decode_namespace(&record).ok_or_else(|| corrupt("a namespace"))?;
-        Ok(self.learn(Namespace { name: name.into(), mode, keyspace }))
+        Ok(self.cache_namespace(Namespace { name: name.into(), mode, keyspace }))
     }
 
     /// All namespaces, by name.

@@ -63,7 +63,7 @@ pub fn prewrite(
     let start_ts = Timestamp(request.start_ts);
     let mut own_locks = vec![None; request.mutations.len()];
     for (mutation, own_lock) in request.mutations.iter().zip(&mut own_locks) {
-        match obstacle(reader, request, mutation, reader.lock(&mutation.key)?, row_blocker)? {
+        match prewrite_conflict(reader, request, mutation, reader.lock(&mutation.key)?, row_blocker)? {
             None => {}
             Some(PrewriteConflict::OwnLock(lock)) => *own_lock = Some(lock),
             Some(PrewriteConflict::Error(kind)) => {
@@ -130,7 +130,7 @@ pub fn prewrite_failed(error: KeyError) -> PrewriteResponse {
 }
 
 /// Returns the reason why a mutation cannot be prewritten, if there is one. `lock` is the existing lock on its key.
-pub(super) fn obstacle(
+pub(super) fn prewrite_conflict(
     reader: &Reader<'_>,
     request: &PrewriteRequest,
     mutation: &Mutation,

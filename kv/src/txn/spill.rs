@@ -28,7 +28,7 @@ use crate::mvcc::{
 
 use super::{
     key_error,
-    prewrite::{PrewriteConflict, RowBlocker, obstacle},
+    prewrite::{PrewriteConflict, RowBlocker, prewrite_conflict},
     prewrite_failed,
 };
 
@@ -51,12 +51,14 @@ pub fn spill(
     for (at, mutation) in request.mutations.iter().enumerate() {
         let key = &mutation.key;
         let mut lock = match reader.lock(key)? {
-            Some(own_lock) if own_lock.start_ts == start_ts => match over(reader, own_lock, request, mutation)? {
-                OwnLockAction::Stands => continue,
-                OwnLockAction::Replaced(lock) => lock,
-                OwnLockAction::Refused(kind) => return refuse(kind),
-            },
-            other => match obstacle(reader, request, &oldest(mutation), other, row_blocker)? {
+            Some(own_lock) if own_lock.start_ts == start_ts => {
+                match action_on_own_lock(reader, own_lock, request, mutation)? {
+                    OwnLockAction::Stands => continue,
+                    OwnLockAction::Replaced(lock) => lock,
+                    OwnLockAction::Refused(kind) => return refuse(kind),
+                }
+            }
+            other => match prewrite_conflict(reader, request, &oldest(mutation), other, row_blocker)? {
                 None => first(request, mutation),
                 // The transaction has already committed this key, so the request is a delayed duplicate.
                 Some(_) if reader.commit_of(key, start_ts)?.is_some() => {
@@ -142,7 +144,7 @@ fn first(request: &PrewriteRequest, mutation: &Mutation) -> Lock {
     }
 }
 
-fn over(
+fn action_on_own_lock(
     reader: &Reader<'_>,
     own_lock: Lock,
     request: &PrewriteRequest,

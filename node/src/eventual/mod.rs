@@ -103,7 +103,7 @@ impl EventualWriter {
             // Read the write queue before the region. A write that leaves the queue between the two reads is then found
             // in the region.
             let waiting = self.queue.lock().get(&(namespace.keyspace, key.clone())).cloned();
-            let stored = match self.here(&keys::encode(namespace.keyspace, key))? {
+            let stored = match self.read_local(&keys::encode(namespace.keyspace, key))? {
                 Some(stored) => stored,
                 None => self.spaces.stored(namespace, std::slice::from_ref(key)).await?.pop().flatten(),
             };
@@ -118,7 +118,7 @@ impl EventualWriter {
     }
 
     /// Reads `key` from this store's replica. Returns `None` if the store has no replica of it.
-    fn here(&self, key: &Bytes) -> Result<Option<Option<Bytes>>, SpaceError> {
+    fn read_local(&self, key: &Bytes) -> Result<Option<Option<Bytes>>, SpaceError> {
         let replica = self.store.statuses().into_iter().find(|s| s.view.region.range.contains(key));
         let Some(replica) = replica else { return Ok(None) };
         let snapshot = self.engine.snapshot();

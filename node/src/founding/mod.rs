@@ -34,7 +34,7 @@ use proto::{
 use record::{Founder, Proposal};
 
 /// The results of one round of probes: each address, with its answer or the reason for the failure.
-pub type Answers = Vec<(String, Result<ProbeResponse, String>)>;
+pub type ProbeResults = Vec<(String, Result<ProbeResponse, String>)>;
 
 /// What a node must do next to bootstrap or join a cluster, given the other nodes' latest answers.
 #[derive(Clone, Debug, PartialEq)]
@@ -179,7 +179,7 @@ impl FoundingState {
     }
 
     /// Takes the other nodes' answers to one round of probes, and returns the next step.
-    pub fn round(&self, answers: &Answers) -> Step {
+    pub fn round(&self, answers: &ProbeResults) -> Step {
         for (address, answer) in answers {
             match answer {
                 // A refused probe is fatal only while this node does not know its cluster yet (it has no founding
@@ -204,7 +204,7 @@ impl FoundingState {
 
     /// Returns an error message if the probe answers show that a node in the `--join` list belongs to another cluster.
     /// Used after this node has started.
-    pub fn stray(&self, answers: &Answers) -> Option<String> {
+    pub fn stray(&self, answers: &ProbeResults) -> Option<String> {
         let cluster_id = self.held.as_ref()?.cluster_id;
         let foreign = |(at, answer): &(String, Result<ProbeResponse, String>)| {
             let record = answer.as_ref().ok()?.record.as_ref().filter(|r| r.cluster_id != cluster_id)?;
@@ -217,7 +217,7 @@ impl FoundingState {
         answers.iter().find_map(foreign)
     }
 
-    fn looking(&self, answers: &Answers) -> Step {
+    fn looking(&self, answers: &ProbeResults) -> Step {
         if let Some(reason) = &self.conflict {
             return Step::Fail(reason.clone());
         }
@@ -255,7 +255,7 @@ impl FoundingState {
     }
 
     /// Returns the new cluster's initial members, in order of address, each with the UUID that it has just reported.
-    fn all_empty(&self, answers: &Answers) -> Vec<Founder> {
+    fn all_empty(&self, answers: &ProbeResults) -> Vec<Founder> {
         let uuid_at = |address: &String| match answers.iter().find(|(a, _)| a == address) {
             Some((_, Ok(answer))) => answer.uuid.clone(),
             _ => self.me.uuid.clone(),
@@ -263,7 +263,7 @@ impl FoundingState {
         self.founders.iter().map(|a| Founder { address: a.clone(), uuid: uuid_at(a) }).collect()
     }
 
-    fn holding(&self, record: &FoundingRecord, answers: &Answers) -> Step {
+    fn holding(&self, record: &FoundingRecord, answers: &ProbeResults) -> Step {
         let Some(store) = record::store_of(record, &self.me.uuid) else {
             // The record does not list this node as an initial member. So the node was joining the cluster earlier, and
             // stopped before PD gave it a store id.
@@ -308,7 +308,7 @@ impl FoundingState {
 }
 
 /// Describes the nodes that did not answer, with the reasons.
-fn missing(answers: &Answers) -> Option<String> {
+fn missing(answers: &ProbeResults) -> Option<String> {
     let silent: Vec<_> =
         answers.iter().filter_map(|(at, a)| a.as_ref().err().map(|reason| format!("{at} ({reason})"))).collect();
     (!silent.is_empty()).then(|| format!("no answer from {}", silent.join(", ")))

@@ -36,7 +36,7 @@ impl World {
         self.hosts.insert(address.into(), Host { founding, up: true });
     }
 
-    fn answers(&mut self, of: &str) -> Answers {
+    fn answers(&mut self, of: &str) -> ProbeResults {
         let (question, targets) = (self.hosts[of].founding.question(), self.hosts[of].founding.targets());
         let answer = |at: String| {
             let host = self.hosts.get_mut(&at).filter(|h| h.up);

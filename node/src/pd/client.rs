@@ -215,7 +215,7 @@ impl PdClient {
     }
 
     /// Records that `asked` is not PD, and that `hint` may be.
-    fn learn(&self, asked_store: StoreId, hint: Option<StoreId>) {
+    fn record_redirect(&self, asked_store: StoreId, hint: Option<StoreId>) {
         // Ignore a hint that points back to `asked`, which has just said that it is not PD. Try the other stores
         // instead.
         self.inner.target.lock().leader = hint.filter(|h| *h != asked_store);
@@ -236,16 +236,16 @@ impl PdClient {
     async fn attempt(&self, request: PdRequest, limit: Duration) -> Result<PdResponse, String> {
         let (store, response) = match self.endpoint()? {
             PdEndpoint::Here(store, role) => {
-                (store, self.within(limit, role.call(request)).await.ok_or("no answer of this node as PD")?)
+                (store, self.with_timeout(limit, role.call(request)).await.ok_or("no answer of this node as PD")?)
             }
             PdEndpoint::There(store, address) => {
-                (store, self.ask(store, limit, self.inner.drivers.rpc.pd(&address, request)).await?)
+                (store, self.call_remote(store, limit, self.inner.drivers.rpc.pd(&address, request)).await?)
             }
         };
         match &response.error {
             None => self.answered(store),
             Some(error) => {
-                self.learn(store, error.leader_hint().map(|p| p.store));
+                self.record_redirect(store, error.leader_hint().map(|p| p.store));
                 return Err(format!("{store}: {error}"));
             }
         }
@@ -266,7 +266,7 @@ impl PdClient {
             _ => match self.inner.drivers.book.address(store) {
                 Some(address) => Ok(PdEndpoint::There(store, address)),
                 None => {
-                    self.learn(store, None);
+                    self.record_redirect(store, None);
                     Err(format!("the address of {store} is not known"))
                 }
             },
@@ -275,20 +275,24 @@ impl PdClient {
 
     /// Awaits a call to the presumed PD on another node. Gives up as soon as the local replica of region 1 sees a
     /// different leader, because the callee may be a hung process whose connections are still open.
-    async fn ask<T>(
+    async fn call_remote<T>(
         &self,
         store: StoreId,
         limit: Duration,
         call: impl Future<Output = Result<T, CallError>>,
     ) -> Result<T, String> {
-        let (failed, elsewhere) =
-            match select(std::pin::pin!(self.within(limit, call)), std::pin::pin!(self.moved_from(store))).await {
-                Either::Left((Some(Ok(answer)), _)) => return Ok(answer),
-                Either::Left((Some(Err(error)), _)) => (format!("{store}: {error}"), None),
-                Either::Left((None, _)) => (format!("{store}: no answer in time"), None),
-                Either::Right((new, _)) => (format!("region 1 is led by {new} now"), Some(new)),
-            };
-        self.learn(store, elsewhere);
+        let (failed, elsewhere) = match select(
+            std::pin::pin!(self.with_timeout(limit, call)),
+            std::pin::pin!(self.moved_from(store)),
+        )
+        .await
+        {
+            Either::Left((Some(Ok(answer)), _)) => return Ok(answer),
+            Either::Left((Some(Err(error)), _)) => (format!("{store}: {error}"), None),
+            Either::Left((None, _)) => (format!("{store}: no answer in time"), None),
+            Either::Right((new, _)) => (format!("region 1 is led by {new} now"), Some(new)),
+        };
+        self.record_redirect(store, elsewhere);
         Err(failed)
     }
 
@@ -306,7 +310,7 @@ impl PdClient {
         }
     }
 
-    async fn within<T>(&self, limit: Duration, call: impl Future<Output = T>) -> Option<T> {
+    async fn with_timeout<T>(&self, limit: Duration, call: impl Future<Output = T>) -> Option<T> {
         match select(std::pin::pin!(call), self.inner.drivers.clock.sleep(limit)).await {
             Either::Left((answer, _)) => Some(answer),
             Either::Right(_) => None,
@@ -356,14 +360,14 @@ impl PdClient {
         let limit = ATTEMPT + Duration::from_millis(request.listen_ms);
         let (store, response) = match self.endpoint()? {
             PdEndpoint::Here(store, role) => {
-                (store, self.within(limit, role.heartbeat(request)).await.ok_or("no answer in time")?)
+                (store, self.with_timeout(limit, role.heartbeat(request)).await.ok_or("no answer in time")?)
             }
             PdEndpoint::There(store, address) => {
-                (store, self.ask(store, limit, self.inner.drivers.rpc.heartbeat(&address, request)).await?)
+                (store, self.call_remote(store, limit, self.inner.drivers.rpc.heartbeat(&address, request)).await?)
             }
         };
         if response.pd_term == 0 {
-            self.learn(store, response.leader.map(|p| StoreId(p.store_id)));
+            self.record_redirect(store, response.leader.map(|p| StoreId(p.store_id)));
             return Err(response.refusal);
         }
         self.answered(store);

@@ -75,7 +75,7 @@ struct ReportedRegion {
 
 impl ReportedRegion {
     /// Returns the fields whose change triggers an immediate heartbeat to PD.
-    fn matters(&self) -> (Epoch, Term, &[PeerId], bool) {
+    fn urgent_fields(&self) -> (Epoch, Term, &[PeerId], bool) {
         (self.epoch, self.term, &self.following, self.is_outdated)
     }
 }
@@ -114,7 +114,7 @@ impl ReplicaSummary {
 
 /// Decides when a heartbeat to PD is due, and which regions it includes. It does no I/O.
 #[derive(Default)]
-struct Reporter {
+struct HeartbeatReporter {
     /// The value of `StoreHandle::changes` at the last periodic heartbeat. While that counter is unchanged, the
     /// replicas need not be checked for changes to report.
     settled: Option<u64>,
@@ -138,7 +138,7 @@ struct DueReport<'a> {
     leaders: usize,
 }
 
-fn told(replica: &ReplicaStatus) -> ReportedRegion {
+fn reported_region(replica: &ReplicaStatus) -> ReportedRegion {
     let close = |p: &&raftstore::PeerProgress| {
         p.active
             && !p.needs_snapshot
@@ -153,7 +153,7 @@ fn told(replica: &ReplicaStatus) -> ReportedRegion {
     }
 }
 
-impl Reporter {
+impl HeartbeatReporter {
     /// Includes a region in the next heartbeat to PD, even if its replica's status is unchanged.
     fn outdate(&mut self, region: RegionId) {
         if let Some(reported) = self.reported.get_mut(&region) {
@@ -165,10 +165,10 @@ impl Reporter {
         let over = |last: Option<Instant>, after| last.is_none_or(|last| now.since(last) >= after);
         let (beat, changes) = (over(self.last, BEAT), summary.changes);
         let changed = |r: &ReplicaStatus| {
-            let (now, before) = (told(r), self.reported.get(&r.view.region.id));
+            let (now, before) = (reported_region(r), self.reported.get(&r.view.region.id));
             // If only the region's applied index has changed, report it with the next periodic heartbeat and not at
             // once.
-            before.is_none_or(|b| b.matters() != now.matters() || (beat && *b != now))
+            before.is_none_or(|b| b.urgent_fields() != now.urgent_fields() || (beat && *b != now))
         };
         let leads_pd = summary.pd_region().is_some();
         if self.settled == Some(changes)
@@ -193,7 +193,7 @@ impl Reporter {
 
     /// Records that PD has accepted a heartbeat. Returns `true` if PD has failed over, and the new PD still needs the
     /// full list of this store's regions.
-    fn taken(&mut self, now: Instant, pd_term: u64, due: &DueReport<'_>) -> bool {
+    fn on_accepted(&mut self, now: Instant, pd_term: u64, due: &DueReport<'_>) -> bool {
         self.last = Some(now);
         if due.beat {
             (self.settled, self.leaders) = (Some(due.changes), due.leaders);
@@ -205,7 +205,7 @@ impl Reporter {
         } else if new_pd {
             self.last_full = None;
         }
-        self.reported.extend(due.regions.iter().map(|r| (r.view.region.id, told(r))));
+        self.reported.extend(due.regions.iter().map(|r| (r.view.region.id, reported_region(r))));
         new_pd && !due.full
     }
 }
@@ -248,7 +248,7 @@ impl Heartbeat {
     /// Sends this store's heartbeats to PD and acts on the responses, until the node stops.
     pub async fn run(self: Arc<Self>) {
         let (mut region_one, mut ended) = (self.store.watch(PD_REGION), self.steps.ended());
-        let (mut reporter, mut trouble, mut cpu) = (Reporter::default(), String::new(), CpuMeter::default());
+        let (mut reporter, mut trouble, mut cpu) = (HeartbeatReporter::default(), String::new(), CpuMeter::default());
         let (mut summary, mut fitness, mut measuring, mut soon) = (ReplicaSummary::default(), self.fitness(), true, 0);
         loop {
             let seen = summary.changes;
@@ -286,8 +286,8 @@ impl Heartbeat {
                 } else if let Err(reason) = self.drivers.version.learn(answer.version) {
                     self.must_end(reason);
                 }
-                let again = reporter.taken(now, answer.pd_term, &due);
-                self.follow(answer, due.full).await;
+                let again = reporter.on_accepted(now, answer.pd_term, &due);
+                self.handle_response(answer, due.full).await;
                 if again {
                     continue;
                 }
@@ -420,7 +420,7 @@ impl Heartbeat {
 
     /// Acts on PD's heartbeat response. Starts the scheduling steps in it, and removes replicas that have left their
     /// regions. Also updates the known peers of PD's region and the stores' addresses.
-    async fn follow(&self, answer: HeartbeatResponse, full: bool) {
+    async fn handle_response(&self, answer: HeartbeatResponse, full: bool) {
         self.steps.begin(answer.steps);
         answer.gone.into_iter().for_each(|region| self.leave(region));
         let region = answer.pd_region.and_then(|r| Some((proto::Region::try_from(r.clone()).ok()?, r)));
@@ -515,14 +515,19 @@ mod tests {
 
     /// Simulates the heartbeat that is due at time `ms`, if any, to a PD with the term `pd_term`. Returns whether it
     /// was a full report, the ids of its regions, and whether a full report must follow.
-    fn report(r: &mut Reporter, ms: u64, pd_term: u64, replicas: &[ReplicaStatus]) -> Option<(bool, Vec<u64>, bool)> {
+    fn report(
+        r: &mut HeartbeatReporter,
+        ms: u64,
+        pd_term: u64,
+        replicas: &[ReplicaStatus],
+    ) -> Option<(bool, Vec<u64>, bool)> {
         let now = Instant(Duration::from_millis(ms));
         // Fake the store's change counter with a hash of the replicas, so that equal input counts as unchanged.
         let changes = replicas.iter().map(|r| r.view.region.id.0 * 1_000 + r.applied.0).sum();
         let summary = ReplicaSummary { changes, replicas: replicas.to_vec() };
         let due = r.due(now, &summary)?;
         let ids = due.regions.iter().map(|r| r.view.region.id.0).collect();
-        let again = r.taken(now, pd_term, &due);
+        let again = r.on_accepted(now, pd_term, &due);
         Some((due.full, ids, again))
     }
 
@@ -539,7 +544,7 @@ mod tests {
 
     #[test]
     fn changes_are_reported_at_once_progress_with_the_beat_and_all_to_a_new_pd() {
-        let mut r = Reporter::default();
+        let mut r = HeartbeatReporter::default();
         assert_eq!(report(&mut r, 0, 7, &[replica(1, 7, 5)]), Some((true, vec![1], false)));
         assert_eq!(report(&mut r, 200, 7, &[replica(1, 7, 9)]), None);
         assert_eq!(report(&mut r, 400, 7, &[replica(1, 7, 9), replica(2, 6, 5)]), Some((false, vec![2], false)));

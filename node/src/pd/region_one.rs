@@ -29,7 +29,7 @@ impl RegionOne {
     }
 
     /// Updates the epoch from an epoch mismatch. Returns whether it has changed, so that the caller can retry.
-    fn learn(&self, error: &RegionError) -> bool {
+    fn update_epoch(&self, error: &RegionError) -> bool {
         let Some(Kind::EpochMismatch(now)) = &error.kind else { return false };
         let reported_epoch = now.regions.iter().find(|r| r.id == PD_REGION.0).and_then(|r| r.epoch);
         let mut epoch = self.epoch.lock();
@@ -46,7 +46,7 @@ impl RegionOne {
         loop {
             let target = self.target();
             match self.store.snapshot(&target).await {
-                Err(e) if self.learn(&e) => {}
+                Err(e) if self.update_epoch(&e) => {}
                 other => return other.map_err(not_leading),
             }
         }
@@ -81,7 +81,7 @@ impl MetaStore for RegionOne {
         }
         loop {
             match self.store.propose(&self.target(), batch.clone()).await {
-                Err(ProposeError::Region(e)) if self.learn(&e) => {}
+                Err(ProposeError::Region(e)) if self.update_epoch(&e) => {}
                 Err(ProposeError::Region(e)) => return Err(not_leading(e)),
                 Err(ProposeError::Unknown(reason)) => return Err(MetaError::Unknown(reason)),
                 Ok(()) => return Ok(()),

@@ -31,7 +31,7 @@ use raftstore::{
     engine::{Engine, EngineError, Snapshot, WriteOp},
     keys::INITIAL,
     log::LogEngine,
-    store::recovery::{RecoveryFloor, SurvivingReplica, catch_up, go_on_alone, remains},
+    store::recovery::{RecoveryFloor, SurvivingReplica, catch_up, go_on_alone, list_replicas},
 };
 
 use crate::identity::Identity;
@@ -79,7 +79,7 @@ impl StoppedStore {
 
     /// Returns the store's survey: its replicas and the stores that it knows, as input for planning an unsafe recovery.
     pub fn survey(&self) -> Result<RecoverySurvey, RecoveryError> {
-        let found = remains(&*self.engine, &*self.log)?;
+        let found = list_replicas(&*self.engine, &*self.log)?;
         let founders = self.identity.record.iter().flat_map(|r| &r.founders).map(|s| s.id);
         let regions = found.iter().flat_map(|r| r.unapplied_memberships.iter().chain([&r.region]));
         let members = regions.flat_map(|region| &region.peers).map(|peer| peer.store.0);
@@ -155,9 +155,9 @@ impl StoppedStore {
                 continue;
             }
             let keeps = rescue.keeps.clone().map(|range| (range.into(), rescue.version_floor));
-            regions.push(self.alone(plan, id, keeps, wall_ms)?);
+            regions.push(self.recover_region(plan, id, keeps, wall_ms)?);
         }
-        regions.extend(self.born(plan)?);
+        regions.extend(self.recover_split_regions(plan)?);
         if let Some(region_one) = region_one(plan) {
             self.identity.set_pd_region(&region_one)?;
         }
@@ -195,7 +195,7 @@ impl StoppedStore {
         Ok(())
     }
 
-    fn alone(
+    fn recover_region(
         &self,
         plan: &RecoveryPlan,
         region: RegionId,
@@ -212,16 +212,16 @@ impl StoppedStore {
 
     /// Recovers the regions that were split off while the recovery applied the remaining Raft logs. The recovery plan
     /// does not list them, but they have lost their quorum just like their parents.
-    fn born(&self, plan: &RecoveryPlan) -> Result<Vec<Region>, RecoveryError> {
+    fn recover_split_regions(&self, plan: &RecoveryPlan) -> Result<Vec<Region>, RecoveryError> {
         let lost = plan.lost_stores.iter().map(|id| StoreId(*id)).collect();
-        let found = remains(&*self.engine, &*self.log)?;
+        let found = list_replicas(&*self.engine, &*self.log)?;
         // A region that was just split off has applied no entry yet, and is unknown to the plan.
         let born = found.into_iter().filter(|r| r.applied == INITIAL && !plan.known_regions.contains(&r.region.id.0));
         let mut regions = Vec::new();
-        for remains in born {
-            let region = &remains.region;
+        for survivor in born {
+            let region = &survivor.region;
             if !plan::has_quorum(region, &lost) && region.peer_on(self.store).is_some() {
-                regions.push(self.alone(plan, region.id, None, 0)?);
+                regions.push(self.recover_region(plan, region.id, None, 0)?);
             }
         }
         Ok(regions)

@@ -32,7 +32,7 @@ struct KnownReplicas<'a> {
 impl KnownReplicas<'_> {
     /// Returns the region with each membership that it may have once the survivors have applied their logs.
     fn memberships(&self) -> impl Iterator<Item = Region> {
-        let unapplied = self.replicas.iter().flat_map(|(_, remains, _)| &remains.unapplied_memberships);
+        let unapplied = self.replicas.iter().flat_map(|(_, replica_state, _)| &replica_state.unapplied_memberships);
         let unapplied = unapplied.filter_map(|region| Region::try_from(region.clone()).ok());
         unapplied.filter(|region| region.epoch.conf_ver >= self.region.epoch.conf_ver).chain([self.region.clone()])
     }
@@ -142,8 +142,8 @@ fn by_region(surveys: &[RecoverySurvey]) -> Result<BTreeMap<u64, KnownReplicas<'
     let mut regions = BTreeMap::<u64, KnownReplicas<'_>>::new();
     for survey in surveys {
         let store = StoreId(survey.store_id);
-        for remains in &survey.replicas {
-            let region = remains.region.clone().ok_or("a survey with a replica of no region")?;
+        for replica_state in &survey.replicas {
+            let region = replica_state.region.clone().ok_or("a survey with a replica of no region")?;
             let region = Region::try_from(region).map_err(|e| format!("survey of store {}: {e}", store.0))?;
             let known_replicas = regions
                 .entry(region.id.0)
@@ -153,7 +153,7 @@ fn by_region(surveys: &[RecoverySurvey]) -> Result<BTreeMap<u64, KnownReplicas<'
             {
                 known_replicas.region = region.clone();
             }
-            known_replicas.replicas.push((store, remains, region));
+            known_replicas.replicas.push((store, replica_state, region));
         }
     }
     Ok(regions)
@@ -174,14 +174,20 @@ pub(super) fn has_quorum(region: &Region, lost: &BTreeSet<StoreId>) -> bool {
 
 fn rescue(known_replicas: &KnownReplicas<'_>, lost: &BTreeSet<StoreId>) -> Result<Rescue, String> {
     let id = known_replicas.region.id.0;
-    let usable = |(store, remains, region): &&(StoreId, &ReplicaRemains, Region)| {
-        !remains.taking_snapshot && !lost.contains(store) && region.peer_on(*store).is_some()
+    let usable = |(store, replica_state, region): &&(StoreId, &ReplicaRemains, Region)| {
+        !replica_state.taking_snapshot && !lost.contains(store) && region.peer_on(*store).is_some()
     };
-    let newest = |(store, remains, region): &&(StoreId, &ReplicaRemains, Region)| {
+    let newest = |(store, replica_state, region): &&(StoreId, &ReplicaRemains, Region)| {
         let votes = region.peer_on(*store).is_some_and(|p| p.role != PeerRole::Learner);
-        (remains.last_term, remains.last_index, remains.applied_index, votes, std::cmp::Reverse(*store))
+        (
+            replica_state.last_term,
+            replica_state.last_index,
+            replica_state.applied_index,
+            votes,
+            std::cmp::Reverse(*store),
+        )
     };
-    let Some((store, remains, region)) = known_replicas.replicas.iter().filter(usable).max_by_key(newest) else {
+    let Some((store, replica_state, region)) = known_replicas.replicas.iter().filter(usable).max_by_key(newest) else {
         return Err(format!(
             "region {id} lost its quorum, and none of its replicas that are left can go on (a snapshot is half taken, or \
              the store is no member any more): start those stores once, or leave the region out (--leave {id})"
@@ -193,8 +199,8 @@ fn rescue(known_replicas: &KnownReplicas<'_>, lost: &BTreeSet<StoreId>) -> Resul
         region: Some(region.into()),
         store_id: store.0,
         peer_id: peer.id.0,
-        applied_index: remains.applied_index,
-        last_index: remains.last_index,
+        applied_index: replica_state.applied_index,
+        last_index: replica_state.last_index,
         given_up: others.collect(),
         ..Rescue::default()
     })

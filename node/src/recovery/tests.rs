@@ -50,7 +50,7 @@ impl Surveys {
         let log = key("log")?.split('/').map(str::parse).collect::<Result<Vec<u64>, _>>()?;
         let [term, applied, last] = log[..] else { return Err("term/applied/last".into()) };
         let unapplied = args.take_key("unapplied").map(peers).transpose()?;
-        let remains = ReplicaRemains {
+        let replica_state = ReplicaRemains {
             unapplied_memberships: Vec::from_iter(unapplied.map(|peers| (&Region { peers, ..region.clone() }).into())),
             region: Some((&region).into()),
             applied_index: applied,
@@ -59,7 +59,7 @@ impl Surveys {
             term,
             taking_snapshot: args.take_key("snapshot").is_some(),
         };
-        self.0.get_mut(&store).ok_or("a surveyed store")?.replicas.push(remains);
+        self.0.get_mut(&store).ok_or("a surveyed store")?.replicas.push(replica_state);
         Ok(())
     }
 }

@@ -74,7 +74,7 @@ impl Verifier {
         loop {
             for peer in region.peers.clone() {
                 if !matches!(replies.get(&peer.store), Some(Ok(Some(_)))) {
-                    replies.insert(peer.store, self.ask(peer.store, id, mark, false).await);
+                    replies.insert(peer.store, self.fetch_hashes(peer.store, id, mark, false).await);
                 }
             }
             // The region's membership may have changed since it was looked up. Use the peers as of the hashed log
@@ -89,7 +89,7 @@ impl Verifier {
             }
             let waits = replies.values().any(|s| matches!(s, Ok(None)));
             if !waits || self.clock.now() >= end {
-                return Ok(self.judge(mark, &region, replies).await);
+                return Ok(self.compare_replicas(mark, &region, replies).await);
             }
             self.clock.sleep(LOOK_AGAIN).await;
         }
@@ -138,7 +138,7 @@ impl Verifier {
         self.rpc.verify(&address, request).await.map_err(|e| e.to_string())
     }
 
-    async fn ask(&self, store: StoreId, region: RegionId, mark: u64, levels: bool) -> HashReply {
+    async fn fetch_hashes(&self, store: StoreId, region: RegionId, mark: u64, levels: bool) -> HashReply {
         let answer = self.call(store, self.request(region, mark, levels)).await?;
         match answer.refusal.is_empty() {
             true => Ok(answer.hash),
@@ -146,14 +146,19 @@ impl Verifier {
         }
     }
 
-    async fn judge(&self, mark: u64, region: &Region, replies: BTreeMap<StoreId, HashReply>) -> VerifyRegionResponse {
+    async fn compare_replicas(
+        &self,
+        mark: u64,
+        region: &Region,
+        replies: BTreeMap<StoreId, HashReply>,
+    ) -> VerifyRegionResponse {
         let replicas = replies.iter().map(|(store, reply)| verdict(*store, reply)).collect::<Vec<_>>();
         let ended = !replies.values().any(|s| matches!(s, Ok(None)));
         let hashes: BTreeMap<_, _> =
             replies.into_iter().filter_map(|(store, reply)| Some((store, reply.ok()??))).collect();
         let mut differences = Vec::new();
         if let Some(usual) = most_alike(&hashes) {
-            for store in hashes.keys().filter(|store| !alike(&hashes[*store], &hashes[&usual])) {
+            for store in hashes.keys().filter(|store| !hashes_match(&hashes[*store], &hashes[&usual])) {
                 differences
                     .push(self.difference(region.id, mark, (usual, &hashes[&usual]), (*store, &hashes[store])).await);
             }
@@ -186,7 +191,8 @@ impl Verifier {
         if expected.region != other.region {
             difference.region = format!("{:?} instead of {:?}", other.region, expected.region);
         }
-        let (a, b) = (self.ask(usual, region, mark, true).await, self.ask(store, region, mark, true).await);
+        let (a, b) =
+            (self.fetch_hashes(usual, region, mark, true).await, self.fetch_hashes(store, region, mark, true).await);
         let trees = a.and_then(answer::tree).and_then(|a| Ok((a, b.and_then(answer::tree)?)));
         difference.ranges = match trees {
             Ok((a, b)) => differences(&a, &b).iter().map(Into::into).collect(),
@@ -218,13 +224,13 @@ fn verdict(store: StoreId, reply: &HashReply) -> ReplicaVerdict {
     }
 }
 
-fn alike(a: &ReplicaHash, b: &ReplicaHash) -> bool {
+fn hashes_match(a: &ReplicaHash, b: &ReplicaHash) -> bool {
     a.root == b.root && a.region == b.region && a.index == b.index
 }
 
 /// Returns a store from the largest group of identical replicas. Ties go to the smallest store id.
 fn most_alike(hashes: &BTreeMap<StoreId, ReplicaHash>) -> Option<StoreId> {
-    let friends = |store: &StoreId| hashes.values().filter(|other| alike(other, &hashes[store])).count();
+    let friends = |store: &StoreId| hashes.values().filter(|other| hashes_match(other, &hashes[store])).count();
     hashes.keys().copied().rev().max_by_key(friends)
 }
 

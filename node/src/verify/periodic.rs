@@ -62,7 +62,7 @@ impl PeriodicVerifier {
             }
             // If PD does not answer, try the same key again next time.
             if let Some(region) = self.region_at(&at).await {
-                self.one(region.id).await;
+                self.verify_region(region.id).await;
                 at = region.range.end;
             }
         }
@@ -73,7 +73,7 @@ impl PeriodicVerifier {
         here.into_iter().next().and_then(|status| Region::try_from(status.region?).ok())
     }
 
-    async fn one(&self, region: RegionId) {
+    async fn verify_region(&self, region: RegionId) {
         let count = |counter: &AtomicU64| counter.fetch_add(1, Ordering::Relaxed);
         let answer = match self.outcome(region).await {
             Ok(answer) => answer,

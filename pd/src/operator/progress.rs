@@ -38,7 +38,7 @@ pub fn look(op: &Operator, cluster: &Cluster) -> OperatorProgress {
     while steps.get(at).is_some_and(|step| is_done(step, op, view)) {
         at += 1;
     }
-    if let Some(reason) = astray(op, at, view) {
+    if let Some(reason) = deviation(op, at, view) {
         return OperatorProgress::Astray(reason);
     }
     OperatorProgress::At(at)
@@ -85,7 +85,7 @@ fn arrives_as(op: &Operator, store: StoreId) -> Option<PeerId> {
     })
 }
 
-fn astray(op: &Operator, at: usize, view: &RegionView) -> Option<String> {
+fn deviation(op: &Operator, at: usize, view: &RegionView) -> Option<String> {
     let splits = op.plan.steps.iter().any(|s| matches!(s, Step::Split { .. }));
     // A merge's source gets a new epoch when the merge is prepared, and another one if it is rolled back.
     let merges = matches!(op.plan.steps.get(at), Some(Step::Merge { .. }));

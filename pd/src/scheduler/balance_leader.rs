@@ -29,7 +29,7 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     let (mut survey, mut plans) = (survey.clone(), Vec::new());
     // Cache each store's possible transfers, so that a round scans its regions once however many leaders it moves.
     let (mut transfers, mut taken) = (BTreeMap::new(), BTreeSet::new());
-    while let Some(plan) = one(&survey, &mut transfers, &taken) {
+    while let Some(plan) = next_plan(&survey, &mut transfers, &taken) {
         survey.count(&plan);
         taken.insert(plan.region);
         plans.push(plan);
@@ -63,7 +63,7 @@ fn sites<'a>(survey: &'a SchedulingView<'_>) -> Vec<&'a StoreStats> {
     sites
 }
 
-fn one<'a>(
+fn next_plan<'a>(
     survey: &SchedulingView<'a>,
     transfers: &mut BTreeMap<StoreId, Transfers<'a>>,
     taken_regions: &BTreeSet<RegionId>,

@@ -29,10 +29,10 @@ const TRIES_A_PAIR_MIN: usize = 16;
 type Replicas<'a> = BTreeMap<StoreId, Vec<&'a RegionView>>;
 
 /// The state of one planning round of the replica balancer.
-struct Balance<'a> {
+struct BalanceRound<'a> {
     survey: SchedulingView<'a>,
     replicas: Replicas<'a>,
-    taken: BTreeSet<RegionId>,
+    taken_regions: BTreeSet<RegionId>,
     /// The stores for whose replicas this planning round has found no target store.
     exhausted: BTreeSet<StoreId>,
 }
@@ -43,10 +43,11 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     let lightest = sites.iter().find(|site| survey.may_arrive(site)).map_or(u64::MAX, |site| site.weight);
     let heavy = sites.iter().filter(|site| site.weight.saturating_sub(lightest) >= 2 * EMPTY_REGION_BYTES);
     let replicas = replicas_of(survey, heavy.map(|site| site.store));
-    let mut balance = Balance { survey: survey.clone(), replicas, taken: BTreeSet::new(), exhausted: BTreeSet::new() };
+    let mut balance =
+        BalanceRound { survey: survey.clone(), replicas, taken_regions: BTreeSet::new(), exhausted: BTreeSet::new() };
     while let Some(plan) = balance.next_move() {
         balance.survey.count(&plan);
-        balance.taken.insert(plan.region);
+        balance.taken_regions.insert(plan.region);
         plans.push(plan);
     }
     plans
@@ -77,7 +78,7 @@ fn replicas_of<'a>(survey: &SchedulingView<'a>, stores: impl Iterator<Item = Sto
     replicas
 }
 
-impl<'a> Balance<'a> {
+impl<'a> BalanceRound<'a> {
     fn next_move(&mut self) -> Option<Plan> {
         let survey = &self.survey;
         let sites = sites(survey);
@@ -106,7 +107,7 @@ impl<'a> Balance<'a> {
         let sample: &[&'a RegionView] = views.chunks(tries).nth(turn % views.len().div_ceil(tries).max(1))?;
         let fits = |view: &&&RegionView| {
             weight(view) * 2 <= from.weight - to.weight
-                && !self.taken.contains(&view.id())
+                && !self.taken_regions.contains(&view.id())
                 && may_move(survey, view, from.store, to.store)
         };
         // Prefer followers, because moving a leader's replica needs a leader transfer too. Then prefer the largest

@@ -25,7 +25,7 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     let (users, pd): (Vec<_>, Vec<_>) =
         survey.cluster.views().filter(|view| view.affinity.is_some()).partition(|view| view.id() != PD_REGION);
     for view in users {
-        if let Some(plan) = survey.is_movable(view).then(|| homewards(&survey, view)).flatten() {
+        if let Some(plan) = survey.is_movable(view).then(|| transfer_to_gateway(&survey, view)).flatten() {
             survey.count(&plan);
             plans.push(plan);
         }
@@ -36,11 +36,11 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
         && survey.sites().all(|site| site.arriving + site.leaving + site.leaders_moving == 0)
         && survey.cluster.member_ids().into_iter().all(|store| survey.is_live(store));
     let pd = pd.into_iter().filter(|view| is_quiet && view.is_settled());
-    plans.extend(pd.filter_map(|view| homewards(&survey, view)));
+    plans.extend(pd.filter_map(|view| transfer_to_gateway(&survey, view)));
     plans
 }
 
-fn homewards(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
+fn transfer_to_gateway(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let to = survey.home(view).filter(|home| !view.is_led_by(*home) && survey.is_bound(view))?;
     let reason = match view.affinity.as_ref()?.gateway_store {
         0 => format!("{to} leads the regions that it commits with"),

@@ -38,14 +38,14 @@ const STAY_PERCENT: u64 = 150;
 /// The copysets of one planning round. A copyset is the group of stores that should hold one gateway's regions.
 pub(super) struct Copysets {
     /// A cache of the store groups chosen so far, keyed by the SQL gateway's own store and the placement policy.
-    known: BTreeMap<(StoreId, usize), Vec<StoreId>>,
+    cache: BTreeMap<(StoreId, usize), Vec<StoreId>>,
     mean_weight: u64,
 }
 
 impl Copysets {
     pub(super) fn new(survey: &SchedulingView<'_>) -> Self {
         let weights = Vec::from_iter(survey.sites().filter(|site| site.takes_replicas()).map(|site| site.weight));
-        Copysets { known: BTreeMap::new(), mean_weight: weights.iter().sum::<u64>() / weights.len().max(1) as u64 }
+        Copysets { cache: BTreeMap::new(), mean_weight: weights.iter().sum::<u64>() / weights.len().max(1) as u64 }
     }
 
     /// Returns the stores that should hold the region's replicas. The first is on the node whose SQL gateway uses the
@@ -63,7 +63,7 @@ impl Copysets {
             return &[];
         };
         let policy = survey.cluster.placement_rules().policy_at(&view.region.range.start);
-        self.known.entry((gateway.store, policy)).or_insert_with(|| {
+        self.cache.entry((gateway.store, policy)).or_insert_with(|| {
             let mut ring =
                 Vec::from_iter(survey.sites().filter(|site| site.takes_replicas() && eligibility.allows(site.store)));
             ring.sort_by_key(|site| (site.store < gateway.store, site.store));

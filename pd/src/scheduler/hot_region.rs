@@ -20,7 +20,7 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     let (mut survey, mut plans, mut taken) = (survey.clone(), Vec::<Plan>::new(), Vec::new());
     let under_way = survey.operators.running().filter(|op| op.plan.rule == RULE).count();
     while plans.len() + under_way < MOVES
-        && let Some(plan) = one(&survey, &taken)
+        && let Some(plan) = next_plan(&survey, &taken)
     {
         survey.count(&plan);
         taken.push(plan.region);
@@ -37,7 +37,7 @@ pub(super) fn evens_out(load: u64, from: u64, to: u64) -> bool {
     from >= BUSY_FROM && load > 0 && load * 8 >= gap && load * 2 <= gap
 }
 
-fn one(survey: &SchedulingView<'_>, taken_regions: &[proto::RegionId]) -> Option<Plan> {
+fn next_plan(survey: &SchedulingView<'_>, taken_regions: &[proto::RegionId]) -> Option<Plan> {
     let mut sites: Vec<&StoreStats> = survey.sites().filter(|s| s.takes_leaders()).collect();
     sites.sort_by_key(|s| (s.load, s.store));
     let from = sites.last().filter(|s| s.load >= BUSY_FROM)?;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use proto::{Cf, LogIndex, Region, Term, wire, wire::RegionError};
 use tracing::info;
 
-use super::{ApplyBatch, burial, corrupt, region_change::RegionChangeResult};
+use super::{ApplyBatch, corrupt, region_change::RegionChangeResult, tombstone_writes};
 use crate::{
     effect::{MergeStep, RegionChange},
     engine::{EngineError, WriteOp},
@@ -33,7 +33,7 @@ impl ApplyBatch<'_> {
         let prepared = Some(Box::new(PreparedMerge { into: into.clone(), at: position }));
         self.remember(region, MergeState { prepared, ..record });
         let now = Arc::new(merge::next_version(region));
-        self.becomes(region, now.clone());
+        self.set_region(region, now.clone());
         info!(region = now.id.0, index = position.index.0, epoch = %now.epoch, into = into.id.0, "prepared to be merged");
         Ok(Ok(RegionChange::Merge { region: now, step: MergeStep::Prepared { into } }))
     }
@@ -50,7 +50,7 @@ impl ApplyBatch<'_> {
         }
         self.remember(region, MergeState { prepared: None, ..record });
         let now = Arc::new(merge::next_version(region));
-        self.becomes(region, now.clone());
+        self.set_region(region, now.clone());
         info!(region = now.id.0, index = position.index.0, epoch = %now.epoch, "a merge is rolled back");
         Ok(Ok(RegionChange::Merge { region: now, step: MergeStep::RolledBack }))
     }
@@ -58,7 +58,7 @@ impl ApplyBatch<'_> {
     /// Applies AbandonMerge: advances the target's epoch, so that no merge prepared for the old epoch can commit.
     pub(super) fn abandon_merge(&mut self, region: &mut Arc<Region>, position: Position) -> RegionChangeResult {
         let now = Arc::new(merge::next_version(region));
-        self.becomes(region, now.clone());
+        self.set_region(region, now.clone());
         info!(region = now.id.0, index = position.index.0, epoch = %now.epoch, "a merge into it is abandoned");
         Ok(RegionChange::Merge { region: now, step: MergeStep::Abandoned })
     }
@@ -80,12 +80,12 @@ impl ApplyBatch<'_> {
         let peer = source.peer_on(self.store).ok_or_else(|| corrupt(region, position, "the source was never here"))?;
         let merged = Some((now.id, now.epoch.version));
         let tombstone = Tombstone { peer: peer.id, epoch: source.epoch, merged };
-        self.ops.extend(burial(source.id, tombstone));
+        self.ops.extend(tombstone_writes(source.id, tombstone));
         self.ahead.remove(&source.id);
         self.absorbed.insert(source.id);
         let record = self.merges(region)?;
         self.remember(region, MergeState { absorbed: position, ..record });
-        self.becomes(region, now.clone());
+        self.set_region(region, now.clone());
         info!(region = now.id.0, index = position.index.0, epoch = %now.epoch, source = source.id.0, "merged");
         Ok(Ok(RegionChange::Merge { region: now, step: MergeStep::Absorbed { source: source.id } }))
     }

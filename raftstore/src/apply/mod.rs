@@ -43,7 +43,7 @@ use crate::{
     verify::HashTask,
 };
 
-pub(crate) use destroy::{burial, destruction};
+pub(crate) use destroy::{destruction, tombstone_writes};
 
 /// The new metadata of regions that the applier has just changed, for example by a split. The applier needs this copy
 /// because `StoreCore` keeps sending tasks with the old metadata until it has processed the result.

@@ -60,7 +60,7 @@ impl ApplyBatch<'_> {
                 born.push(new.id);
             }
         }
-        self.becomes(region, regions[0].clone());
+        self.set_region(region, regions[0].clone());
         info!(region = region.id.0, index = position.index.0, new = ?regions[1..].iter().map(|r| r.id.0).collect::<Vec<_>>(), "split");
         Ok(Ok(RegionChange::Split { regions, born }))
     }
@@ -98,13 +98,13 @@ impl ApplyBatch<'_> {
         let peers = context.peers.into_iter().map(Peer::try_from).collect::<Result<Vec<_>, _>>();
         let peers = peers.map_err(|e| corrupt(region, position, e))?;
         let now = Arc::new(membership::with_peers(region, peers));
-        self.becomes(region, now.clone());
+        self.set_region(region, now.clone());
         info!(region = now.id.0, index = position.index.0, epoch = %now.epoch, peers = ?now.peers, "the membership changes");
         Ok(Ok(RegionChange::Peers { region: now, change }))
     }
 
     /// Replaces the region's metadata by `now`, both on disk and for later entries.
-    pub(super) fn becomes(&mut self, region: &mut Arc<Region>, now: Arc<Region>) {
+    pub(super) fn set_region(&mut self, region: &mut Arc<Region>, now: Arc<Region>) {
         self.ops.push(WriteOp::Put(Cf::Meta, keys::region_key(now.id), keys::encode_region(&now)));
         self.ahead.insert(now.id, now.clone());
         *region = now;

@@ -130,7 +130,7 @@ impl RunningStore {
         let thread = std::thread::Builder::new().name("store-loop".into()).spawn(move || {
             set_slice(SHORT_SLICE_NS);
             let mut held_loop = None;
-            if let Err(reason) = caught(|| run(&thread_shared, &mut held_loop, &is_stopping)) {
+            if let Err(reason) = catch_panic(|| run(&thread_shared, &mut held_loop, &is_stopping)) {
                 error!(store, reason, "the store stops");
                 failed(reason);
             }
@@ -177,7 +177,7 @@ pub(crate) fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     text.or_else(|| panic.downcast_ref::<&str>().map(|s| s.to_string())).unwrap_or_else(|| "a panic".into())
 }
 
-fn caught<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+fn catch_panic<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     std::panic::catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(panic_message(&*panic)))
 }
 
@@ -267,7 +267,7 @@ impl StoreLoop {
             }
             Ok(())
         };
-        self.workers.failure = caught(turns).err();
+        self.workers.failure = catch_panic(turns).err();
         let now = self.clock.now();
         if now.since(begun) > SLOW_TURN {
             self.workers.not_before = Some(now + AFTER_SLOW_TURN);

@@ -79,13 +79,13 @@ fn extend_checksum(
 }
 
 #[derive(Debug, Default, PartialEq)]
-struct Contents {
+struct LedgerContents {
     state_syncs: u64,
     /// The synced length and checksum of each file, by its path below the ledger's directory.
     files: BTreeMap<String, (u64, u32)>,
 }
 
-impl Contents {
+impl LedgerContents {
     fn encode(&self) -> String {
         let mut text = format!("state-syncs {}\n", self.state_syncs);
         for (name, (bytes, crc32c)) in &self.files {
@@ -96,7 +96,7 @@ impl Contents {
         text
     }
 
-    fn decode(bytes: &[u8]) -> Option<Contents> {
+    fn decode(bytes: &[u8]) -> Option<LedgerContents> {
         let text = String::from_utf8_lossy(bytes);
         let (body, rest) = text.split_once("crc32c ")?;
         if u32::from_str_radix(rest.get(..8)?, 16).ok()? != crc32c::crc32c(body.as_bytes()) {
@@ -109,7 +109,7 @@ impl Contents {
             let (name, bytes, crc32c) = (words.next()?, words.next()?, words.next()?);
             Some((name.to_string(), (bytes.parse().ok()?, u32::from_str_radix(crc32c, 16).ok()?)))
         };
-        Some(Contents { state_syncs, files: lines.map(file).collect::<Option<_>>()? })
+        Some(LedgerContents { state_syncs, files: lines.map(file).collect::<Option<_>>()? })
     }
 }
 
@@ -118,7 +118,7 @@ impl Contents {
 pub struct SyncLedger {
     directory: PathBuf,
     file: File,
-    contents: Mutex<Contents>,
+    contents: Mutex<LedgerContents>,
     is_dirty: AtomicBool,
 }
 
@@ -130,7 +130,7 @@ impl SyncLedger {
         let mut file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
-        let contents = Contents::decode(&bytes);
+        let contents = LedgerContents::decode(&bytes);
         if contents.is_none() && !bytes.is_empty() {
             tracing::error!(path = %path.display(), "the sync ledger is damaged and begins anew");
         }
@@ -202,7 +202,7 @@ impl SyncLedger {
         self.contents.lock().files.get(&self.name(path)).copied().unwrap_or_default()
     }
 
-    fn change(&self, change: impl FnOnce(&mut Contents)) -> io::Result<()> {
+    fn change(&self, change: impl FnOnce(&mut LedgerContents)) -> io::Result<()> {
         let mut contents = self.contents.lock();
         change(&mut contents);
         self.file.write_all_at(contents.encode().as_bytes(), 0)?;
@@ -223,13 +223,13 @@ mod tests {
     #[test]
     fn every_flipped_bit_is_noticed() {
         let files = [("log/1.raftlog".to_string(), (4711, 0xdead_beef))].into();
-        let contents = Contents { state_syncs: 7, files };
+        let contents = LedgerContents { state_syncs: 7, files };
         let text = contents.encode().into_bytes();
-        assert_eq!(Contents::decode(&[&text[..], b"left over"].concat()).as_ref(), Some(&contents));
+        assert_eq!(LedgerContents::decode(&[&text[..], b"left over"].concat()).as_ref(), Some(&contents));
         for bit in 0..text.len() * 8 {
             let mut damaged = text.clone();
             damaged[bit / 8] ^= 1 << (bit % 8);
-            assert!(Contents::decode(&damaged).is_none_or(|decoded| decoded == contents), "bit {bit}");
+            assert!(LedgerContents::decode(&damaged).is_none_or(|decoded| decoded == contents), "bit {bit}");
         }
     }
 

@@ -272,7 +272,12 @@ impl Engine for MemoryEngine {
     fn export(&self, snapshot: &dyn Snapshot, range: &KeyRange, folder: &str) -> Result<Vec<Part>, EngineError> {
         self.files.create(folder)?;
         parts::export(&*self.files, snapshot, range, folder, &mut |file| {
-            Ok(Box::new(Records { files: &self.files, folder: folder.into(), file: file.into(), bytes: Vec::new() }))
+            Ok(Box::new(SnapshotFileWriter {
+                files: &self.files,
+                folder: folder.into(),
+                file: file.into(),
+                bytes: Vec::new(),
+            }))
         })
     }
 
@@ -285,7 +290,8 @@ impl Engine for MemoryEngine {
     }
 
     fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError> {
-        let mut file = Records { files: &self.files, folder: String::new(), file: String::new(), bytes: Vec::new() };
+        let mut file =
+            SnapshotFileWriter { files: &self.files, folder: String::new(), file: String::new(), bytes: Vec::new() };
         records(&mut |key, value| file.put(key, value))?;
         Ok(file.bytes.into())
     }
@@ -313,14 +319,14 @@ impl MemoryEngine {
 }
 
 /// Writes a snapshot file as a sequence of length-prefixed keys and values.
-struct Records<'a> {
+struct SnapshotFileWriter<'a> {
     files: &'a MemoryFiles,
     folder: String,
     file: String,
     bytes: Vec<u8>,
 }
 
-impl PartWriter for Records<'_> {
+impl PartWriter for SnapshotFileWriter<'_> {
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), EngineError> {
         for bytes in [key, value] {
             self.bytes.put_u64(bytes.len() as u64);

@@ -27,7 +27,7 @@ use ledger::SyncLedger;
 
 /// What the two engines of a store share to find and report damaged files.
 #[derive(Clone, Debug, Default)]
-pub struct Integrity {
+pub struct DamageDetection {
     /// Tells a torn write from lost synced data. Without it, the engines drop whatever follows a bad record.
     pub ledger: Option<Arc<SyncLedger>>,
     /// Receives the damage that the engines find while they run.

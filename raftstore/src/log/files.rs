@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     damage::{DamageSlot, Severity},
-    engine::Integrity,
+    engine::DamageDetection,
     keys,
 };
 
@@ -55,7 +55,7 @@ pub struct FileLog {
 impl FileLog {
     /// Like [`FileLog::open_checked`], but cuts the log at its first bad record. It is for offline tools.
     pub fn open(directory: &Path) -> Result<Self, LogError> {
-        Self::open_checked(directory, Integrity::default())
+        Self::open_checked(directory, DamageDetection::default())
     }
 
     /// Opens or creates the log in `directory`. Records that a crash has torn are discarded, which is safe because they
@@ -63,8 +63,8 @@ impl FileLog {
     ///
     /// Fails with `Corrupt`, and changes no file, if synced records are lost. Fails with `Directory` if another process
     /// has the log open, or if the directory cannot be written.
-    pub fn open_checked(directory: &Path, integrity: Integrity) -> Result<Self, LogError> {
-        let Integrity { ledger, damage } = integrity;
+    pub fn open_checked(directory: &Path, integrity: DamageDetection) -> Result<Self, LogError> {
+        let DamageDetection { ledger, damage } = integrity;
         crate::engine::writable_directory(directory).map_err(|e| LogError::Directory(e.to_string()))?;
         let place = directory.display();
         let file_error = |error: std::io::Error| LogError::Io(format!("{place}: {error}"));

@@ -347,7 +347,7 @@ impl Replica {
     ) {
         match change {
             Ok(RegionChange::Split { regions, .. }) => {
-                self.becomes(regions[0].clone());
+                self.set_region(regions[0].clone());
                 self.changes.split_off = regions[1..].into();
                 let all = regions.iter().map(|r| Region::clone(r)).collect();
                 self.answer_change(position, Ok(all), out);
@@ -365,7 +365,7 @@ impl Replica {
                     let reason = "an entry ended its membership";
                     out.removed.push(Removal { region: region.id, epoch: region.epoch, reason, merged: None });
                 }
-                self.becomes(region);
+                self.set_region(region);
             }
             Err(error) => {
                 self.answer_change(position, Err(error.clone().into()), out);
@@ -398,8 +398,8 @@ impl Replica {
         match step {
             MergeStep::Prepared { into } => {
                 record.prepared = Some(Box::new(PreparedMerge { into, at: position }));
-                self.becomes(region);
-                self.changes.merging.becomes(record);
+                self.set_region(region);
+                self.changes.merging.set_merge_record(record);
                 // Fail pending reads, because a region that is being merged away serves none.
                 let error = self.epoch_mismatch();
                 self.reads.fail(&error, &mut out.replies);
@@ -407,19 +407,19 @@ impl Replica {
             }
             MergeStep::RolledBack => {
                 record.prepared = None;
-                self.becomes(region);
-                self.changes.merging.becomes(record);
+                self.set_region(region);
+                self.changes.merging.set_merge_record(record);
                 let reason = "the target had changed, or too few peers were there in time: all is as before";
                 self.changes.merge_ends(Err(refused(reason)), out);
             }
             MergeStep::Absorbed { .. } => {
                 record.absorbed = position;
-                self.becomes(region.clone());
-                self.changes.merging.becomes(record);
+                self.set_region(region.clone());
+                self.changes.merging.set_merge_record(record);
                 self.answer_change(position, Ok(Vec::new()), out);
             }
             MergeStep::Abandoned => {
-                self.becomes(region);
+                self.set_region(region);
                 self.answer_change(position, Ok(Vec::new()), out);
             }
         }
@@ -427,7 +427,7 @@ impl Replica {
 
     /// Adopts the region's new metadata. After a split or merge, an outgoing Raft snapshot with the old key range is no
     /// longer sent.
-    pub(super) fn becomes(&mut self, region: Arc<Region>) {
+    pub(super) fn set_region(&mut self, region: Arc<Region>) {
         if let Some(peer) = region.peer(self.peer.id) {
             self.peer = peer;
         }

@@ -103,7 +103,7 @@ impl Election {
         if self.drawn_for != Some((standing, region.epoch)) {
             self.drawn_for = Some((standing, region.epoch));
             self.random = mix(self.random.wrapping_add(standing.term.0));
-            let turn = turn(region, own_peer_id, standing, self.ticks, self.random);
+            let turn = campaign_delay(region, own_peer_id, standing, self.ticks, self.random);
             // raft-rs requires the randomized election timeout to be less than twice the configured one.
             self.timeout = (self.ticks + 1 + turn).min(2 * self.ticks - 1) as usize;
         }
@@ -114,7 +114,7 @@ impl Election {
 /// Returns how many ticks this voter waits after the election timeout before it campaigns. Each voter gets a different
 /// delay, so that they do not split the vote. The delays are at least two ticks apart where possible, because stores do
 /// not tick in step.
-fn turn(region: &Region, own_peer_id: PeerId, standing: ElectionState, ticks: u32, random: u64) -> u32 {
+fn campaign_delay(region: &Region, own_peer_id: PeerId, standing: ElectionState, ticks: u32, random: u64) -> u32 {
     let place = |peer: PeerId| mix(mix(region.id.0 ^ standing.term.0.rotate_left(32)) ^ peer.0);
     let may_stand = |peer: &&Peer| peer.role != PeerRole::Learner && Some(peer.id) != standing.leader;
     let voters = || region.peers.iter().filter(may_stand).map(|peer| peer.id);

@@ -45,7 +45,7 @@ pub(super) enum Stage {
 impl Replica {
     /// Picks the next leader: a responsive, caught-up voter on a store that `able` accepts. The choice varies with the
     /// region id, so that this store's leaders do not all move to the same store.
-    fn heir(&self, now: Instant, able: impl Fn(StoreId) -> bool) -> Option<PeerId> {
+    fn pick_transferee(&self, now: Instant, able: impl Fn(StoreId) -> bool) -> Option<PeerId> {
         let last = self.node.raft.raft_log.last_index();
         let near = |p: &PeerProgress| p.active && last - p.matched.0 <= LAG_ENTRIES;
         let votes = |p: &PeerProgress| self.other_voters().any(|peer| peer.id == p.peer && able(peer.store));
@@ -64,7 +64,7 @@ impl Replica {
         if !is_learner || self.node.raft.lead_transferee.is_some() || self.changes.is_under_way() {
             return;
         }
-        if let Some(heir) = self.heir(now, |_| true) {
+        if let Some(heir) = self.pick_transferee(now, |_| true) {
             info!(region = self.region.id.0, peer = self.peer.id.0, to = heir.0, "a learner that leads resigns");
             self.node.transfer_leader(heir.0);
         }
@@ -84,7 +84,7 @@ impl Replica {
             }
             return wakes;
         }
-        let Some(heir) = self.heir(now, able) else { return false };
+        let Some(heir) = self.pick_transferee(now, able) else { return false };
         debug!(
             region = self.region.id.0,
             peer = self.peer.id.0,

@@ -105,7 +105,7 @@ impl LogStorage {
 
     /// Returns whether `snapshot` can be sent to peer `to`. The log must still have all entries after the snapshot, and
     /// the snapshot must list the peer as a member.
-    fn does(&self, snapshot: &Snapshot, request_index: u64, to: u64) -> bool {
+    fn is_snapshot_usable(&self, snapshot: &Snapshot, request_index: u64, to: u64) -> bool {
         let metadata = snapshot.get_metadata();
         let conf = metadata.get_conf_state();
         metadata.index >= self.truncated.index.0.max(request_index)
@@ -233,7 +233,9 @@ impl Storage for LogStorage {
     }
 
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
-        if let Some(offered) = self.offered.as_ref().filter(|offered| self.does(offered, request_index, to)) {
+        if let Some(offered) =
+            self.offered.as_ref().filter(|offered| self.is_snapshot_usable(offered, request_index, to))
+        {
             return Ok(offered.clone());
         }
         self.wants_snapshot.borrow_mut().push(PeerId(to));

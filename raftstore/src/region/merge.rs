@@ -105,7 +105,7 @@ pub(super) struct MergeProgress {
     never: bool,
     /// The term in which a rollback was proposed, if one was.
     rollback: Option<Term>,
-    held: Option<DeferredEntries>,
+    deferred_entries: Option<DeferredEntries>,
     /// Set if this region is known to have been merged into a neighbour: that neighbour's id, and its epoch version
     /// after the merge.
     merged_away: Option<(RegionId, u64)>,
@@ -132,9 +132,9 @@ pub(crate) enum CommitMergeWait {
 
 impl MergeProgress {
     /// Replaces the region's merge state with `record`, and resets the timeouts and flags of any earlier merge attempt.
-    pub(super) fn becomes(&mut self, record: MergeState) {
-        let (held_merge, merged_away) = (self.held.take(), self.merged_away);
-        *self = MergeProgress { record, held: held_merge, merged_away, ..MergeProgress::default() };
+    pub(super) fn set_merge_record(&mut self, record: MergeState) {
+        let (held_merge, merged_away) = (self.deferred_entries.take(), self.merged_away);
+        *self = MergeProgress { record, deferred_entries: held_merge, merged_away, ..MergeProgress::default() };
     }
 
     /// Resets the merge's timers after a leader change, and forgets any rollback that was already proposed.
@@ -147,7 +147,7 @@ impl MergeProgress {
     }
 
     pub(super) fn any(&self) -> bool {
-        self.is_prepared() || self.held.is_some()
+        self.is_prepared() || self.deferred_entries.is_some()
     }
 }
 
@@ -165,7 +165,7 @@ pub(crate) fn check(source: &Region, into: &Region) -> Result<(), String> {
     if [source.id, into.id].contains(&PD_REGION) {
         return Err(format!("{PD_REGION} is PD's own and is never merged"));
     }
-    if joined(&source.range, &into.range).is_none() {
+    if adjacent_union(&source.range, &into.range).is_none() {
         return Err(format!("{} and {} are no neighbours", source.id, into.id));
     }
     let only_voters = |region: &Region| region.peers.iter().all(|p| p.role == PeerRole::Voter);
@@ -180,7 +180,7 @@ pub(crate) fn check(source: &Region, into: &Region) -> Result<(), String> {
 }
 
 /// Returns the union of two ranges, if they are adjacent.
-fn joined(a: &KeyRange, b: &KeyRange) -> Option<KeyRange> {
+fn adjacent_union(a: &KeyRange, b: &KeyRange) -> Option<KeyRange> {
     let touch = |left: &KeyRange, right: &KeyRange| !left.end.is_empty() && left.end == right.start;
     if touch(a, b) {
         Some(KeyRange::new(a.start.clone(), b.end.clone()))
@@ -199,7 +199,7 @@ pub(crate) fn next_version(region: &Region) -> Region {
 
 /// Returns the merged region, whose epoch version is above both inputs'. `None` if the regions are not adjacent.
 pub(crate) fn union(target: &Region, source: &Region) -> Option<Region> {
-    let range = joined(&target.range, &source.range)?;
+    let range = adjacent_union(&target.range, &source.range)?;
     let version = target.epoch.version.max(source.epoch.version) + 1;
     Some(Region { range, epoch: Epoch { version, ..target.epoch }, ..target.clone() })
 }
@@ -223,7 +223,7 @@ fn has_entry(log: &RaftLog<LogStorage>, at: Position) -> bool {
 impl Replica {
     /// Sets the merge state, as loaded from disk or from a snapshot.
     pub(crate) fn restore_merges(&mut self, record: MergeState) {
-        self.changes.merging.becomes(record);
+        self.changes.merging.set_merge_record(record);
     }
 
     /// Returns this region's pending merge into a neighbour, if it has applied a PrepareMerge entry.
@@ -443,21 +443,21 @@ impl Replica {
     /// Holds back the first CommitMerge among the committed entries, and all after it, until the source region's local
     /// replica has caught up. Returns the entries to apply now.
     pub(super) fn hold_back(&mut self, mut committed: Vec<Entry>, out: &mut Outbox) -> Vec<Entry> {
-        if let Some(held_merge) = &mut self.changes.merging.held {
+        if let Some(held_merge) = &mut self.changes.merging.deferred_entries {
             held_merge.entries.extend(committed);
             return Vec::new();
         }
         let found = committed.iter().enumerate().find_map(|(i, entry)| Some((i, commit_of(entry)?)));
         let Some((at, (change, commit))) = found else { return committed };
         let entries = committed.split_off(at);
-        self.changes.merging.held = Some(DeferredEntries { entries, change, commit });
+        self.changes.merging.deferred_entries = Some(DeferredEntries { entries, change, commit });
         out.gated.push(self.region.id);
         committed
     }
 
     /// Returns what a committed but deferred CommitMerge entry waits for; `None` if there is no such entry.
     pub(crate) fn gate(&self) -> Option<CommitMergeWait> {
-        let held_merge = self.changes.merging.held.as_ref()?;
+        let held_merge = self.changes.merging.deferred_entries.as_ref()?;
         let first = &held_merge.entries[0];
         if self.applied.index.0 + 1 < first.index {
             return Some(CommitMergeWait::Closed);
@@ -475,7 +475,7 @@ impl Replica {
     /// Releases a CommitMerge entry for apply, after it was held back until the merge's source had caught up. Later
     /// entries are released too, up to the next CommitMerge.
     pub(crate) fn open_gate(&mut self, out: &mut Outbox) {
-        let Some(DeferredEntries { mut entries, .. }) = self.changes.merging.held.take() else { return };
+        let Some(DeferredEntries { mut entries, .. }) = self.changes.merging.deferred_entries.take() else { return };
         let rest = entries.split_off(1);
         out.apply(&self.region, entries);
         let rest = self.hold_back(rest, out);

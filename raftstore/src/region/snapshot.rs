@@ -100,22 +100,22 @@ pub(crate) struct EndingReplica {
 pub(super) struct Snapshots {
     region: RegionId,
     linger_ticks: u32,
-    kept: Option<RetainedSnapshot>,
+    retained: Option<RetainedSnapshot>,
     incoming: Option<IncomingSnapshotState>,
     /// The number of snapshots that this replica has installed since the store started.
-    taken: u64,
+    installed_count: u64,
 }
 
 impl Snapshots {
     pub(super) fn new(region: RegionId, linger_ticks: u32) -> Self {
-        Snapshots { region, linger_ticks, kept: None, incoming: None, taken: 0 }
+        Snapshots { region, linger_ticks, retained: None, incoming: None, installed_count: 0 }
     }
 
     /// Starts building a snapshot for a lagging peer, unless one is already being built or sent. It will include at
     /// least the entries up to `applied`. Returns `true` if it replaces an older snapshot, which raft-rs must then no
     /// longer send.
     pub(super) fn wanted(&mut self, applied: LogIndex, orders: &mut SnapshotOrders) -> bool {
-        let stale = match &self.kept {
+        let stale = match &self.retained {
             Some(retained) if !retained.offered || !retained.sending.is_empty() => return false,
             Some(retained) => {
                 orders.discard(retained.id);
@@ -131,13 +131,13 @@ impl Snapshots {
             sending: BTreeSet::new(),
             ticks_left: self.linger_ticks,
         };
-        self.kept = orders.make(self.region).map(new_retained);
+        self.retained = orders.make(self.region).map(new_retained);
         stale
     }
 
     /// Marks the outgoing snapshot as outdated after a range change, so that it is no longer sent.
     pub(super) fn outdate(&mut self) {
-        self.kept.iter_mut().for_each(|retained| retained.outdated = true);
+        self.retained.iter_mut().for_each(|retained| retained.outdated = true);
     }
 
     /// Records the result of building an outgoing snapshot: `made` is its log index, or `None` if building failed.
@@ -148,7 +148,7 @@ impl Snapshots {
         snapshot_index: Option<LogIndex>,
         orders: &mut SnapshotOrders,
     ) -> bool {
-        match (&mut self.kept, snapshot_index) {
+        match (&mut self.retained, snapshot_index) {
             (Some(retained), Some(index)) if retained.id == id && !retained.outdated => {
                 retained.since = index;
                 retained.offered = true;
@@ -157,7 +157,7 @@ impl Snapshots {
             }
             (Some(retained), _) if retained.id == id => {
                 orders.discard(id);
-                self.kept = None;
+                self.retained = None;
                 false
             }
             _ => false,
@@ -172,7 +172,7 @@ impl Snapshots {
         message: wire::RaftMessage,
         orders: &mut SnapshotOrders,
     ) -> bool {
-        let Some(retained) = self.kept.as_mut().filter(|retained| retained.offered && !retained.outdated) else {
+        let Some(retained) = self.retained.as_mut().filter(|retained| retained.offered && !retained.outdated) else {
             return false;
         };
         retained.sending.insert(peer);
@@ -182,7 +182,7 @@ impl Snapshots {
 
     /// Records the end of a transfer, and restarts the snapshot's expiry timer.
     pub(super) fn sent(&mut self, id: SnapshotId, peer: PeerId) {
-        if let Some(retained) = self.kept.as_mut().filter(|retained| retained.id == id) {
+        if let Some(retained) = self.retained.as_mut().filter(|retained| retained.id == id) {
             retained.sending.remove(&peer);
             retained.ticks_left = self.linger_ticks;
         }
@@ -191,7 +191,7 @@ impl Snapshots {
     /// Discards the outgoing snapshot if it is not being sent, and has expired or is outdated. Returns whether it did
     /// so; the caller must then stop offering the snapshot to raft-rs.
     pub(super) fn tick(&mut self, orders: &mut SnapshotOrders) -> bool {
-        let Some(retained) = self.kept.as_mut().filter(|retained| retained.offered && retained.sending.is_empty())
+        let Some(retained) = self.retained.as_mut().filter(|retained| retained.offered && retained.sending.is_empty())
         else {
             return false;
         };
@@ -199,19 +199,19 @@ impl Snapshots {
         let over = retained.outdated || retained.ticks_left == 0;
         if over {
             orders.discard(retained.id);
-            self.kept = None;
+            self.retained = None;
         }
         over
     }
 
     /// Returns the index from which the log must be kept for the outgoing snapshot's receivers.
     pub(super) fn log_needed_from(&self) -> Option<LogIndex> {
-        self.kept.as_ref().map(|retained| retained.since)
+        self.retained.as_ref().map(|retained| retained.since)
     }
 
     /// Returns whether there is neither an outgoing nor an incoming snapshot.
     pub(super) fn is_idle(&self) -> bool {
-        self.kept.is_none() && self.incoming.is_none()
+        self.retained.is_none() && self.incoming.is_none()
     }
 
     /// Returns whether a received snapshot is being installed. Until that is done, the replica sends no messages and
@@ -222,7 +222,7 @@ impl Snapshots {
 
     /// Returns a counter that is odd while a snapshot is being installed; see [`super::ReplicaView::restorations`].
     pub(super) fn restorations(&self) -> u64 {
-        2 * self.taken + u64::from(self.incoming())
+        2 * self.installed_count + u64::from(self.incoming())
     }
 
     /// Returns the region's metadata in the snapshot that is being installed, if there is one.
@@ -305,7 +305,7 @@ impl Snapshots {
         match self.incoming {
             Some(IncomingSnapshotState::Persisting(mine, position)) if mine <= number => {
                 self.incoming = None;
-                self.taken += 1;
+                self.installed_count += 1;
                 Some(position)
             }
             _ => None,
@@ -315,7 +315,7 @@ impl Snapshots {
     /// Discards the outgoing and incoming snapshots when the replica is removed. A running installation cannot be
     /// stopped; see [`Snapshots::busy`].
     pub(super) fn close(&mut self, orders: &mut SnapshotOrders) {
-        if let Some(retained) = self.kept.take() {
+        if let Some(retained) = self.retained.take() {
             orders.discard(retained.id);
         }
         if let Some(IncomingSnapshotState::Accepted(_, folder, _)) = self.incoming.take() {

@@ -25,10 +25,10 @@ const MILESTONES: u64 = 64;
 
 /// Tracks the size of a Raft log: the total bytes ever appended, and samples of that total at some log indexes.
 #[derive(Debug, Default)]
-struct Size {
+struct LogSize {
     total: u64,
     /// The total bytes of the entries that have been truncated from the log.
-    gone: u64,
+    truncated_bytes: u64,
     milestones: VecDeque<(LogIndex, u64)>,
 }
 
@@ -41,7 +41,7 @@ pub(super) struct Truncation {
     dispensable: LogIndex,
     /// The applied index at the state engine's last sync.
     synced: LogIndex,
-    size: Size,
+    size: LogSize,
 }
 
 impl Truncation {
@@ -52,7 +52,7 @@ impl Truncation {
             truncated: truncated.index,
             dispensable: truncated.index,
             synced: applied,
-            size: Size::default(),
+            size: LogSize::default(),
         }
     }
 
@@ -78,7 +78,7 @@ impl Truncation {
     pub(super) fn appended(&mut self, entries: &[Entry]) {
         let Some(last) = entries.last() else { return };
         self.size.total += entries.iter().map(|e| (e.data.len() + e.context.len()) as u64).sum::<u64>();
-        let milestone = self.size.milestones.back().map_or(self.size.gone, |(_, total)| *total);
+        let milestone = self.size.milestones.back().map_or(self.size.truncated_bytes, |(_, total)| *total);
         if self.size.total - milestone >= self.bounds.bytes / MILESTONES {
             self.size.milestones.push_back((LogIndex(last.index), self.size.total));
         }
@@ -91,11 +91,11 @@ impl Truncation {
         if entries > self.bounds.entries * times {
             return Some(LogIndex(self.truncated.0 + entries / 2));
         }
-        let bytes = self.size.total - self.size.gone;
+        let bytes = self.size.total - self.size.truncated_bytes;
         if bytes <= self.bounds.bytes * times {
             return None;
         }
-        let middle = self.size.gone + bytes / 2;
+        let middle = self.size.truncated_bytes + bytes / 2;
         self.size.milestones.iter().find(|(_, total)| *total >= middle).map(|(index, _)| *index)
     }
 
@@ -113,7 +113,7 @@ impl Truncation {
     pub(super) fn cut(&mut self, at: LogIndex) {
         self.truncated = at;
         while let Some((_, total)) = self.size.milestones.pop_front_if(|(index, _)| *index <= at) {
-            self.size.gone = total;
+            self.size.truncated_bytes = total;
         }
     }
 }

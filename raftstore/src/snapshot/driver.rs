@@ -47,7 +47,7 @@ pub struct SnapshotDriver {
     log: Arc<dyn LogEngine>,
     transport: Arc<dyn Transport>,
     handle: StoreHandle,
-    made: Mutex<BTreeMap<SnapshotId, Arc<GeneratedSnapshot>>>,
+    generated: Mutex<BTreeMap<SnapshotId, Arc<GeneratedSnapshot>>>,
 }
 
 impl SnapshotDriver {
@@ -58,7 +58,7 @@ impl SnapshotDriver {
         transport: Arc<dyn Transport>,
         handle: StoreHandle,
     ) -> Self {
-        SnapshotDriver { engine, log, transport, handle, made: Mutex::default() }
+        SnapshotDriver { engine, log, transport, handle, generated: Mutex::default() }
     }
 
     /// Runs a task to completion. An error means that the store must stop.
@@ -94,7 +94,7 @@ impl SnapshotDriver {
                     None => report_outcome(Err("it was removed".into())),
                 }
             }
-            SnapshotTask::Discard(id) => drop(self.made.lock().remove(&id)),
+            SnapshotTask::Discard(id) => drop(self.generated.lock().remove(&id)),
             SnapshotTask::Refuse(folder) => remove(&*self.engine, &folder),
             SnapshotTask::Take(task) => {
                 let unmarked = self.handle.config().has(Planted::UnmarkedSnapshot);
@@ -111,7 +111,7 @@ impl SnapshotDriver {
 
     /// Returns a built snapshot, unless it was removed or its files were damaged since. The region then builds another.
     fn intact(&self, id: SnapshotId) -> Option<Arc<GeneratedSnapshot>> {
-        let generated = self.made.lock().get(&id).cloned()?;
+        let generated = self.generated.lock().get(&id).cloned()?;
         let Err(error) = check_parts(self.engine.files(), &generated.folder, &generated.content.parts) else {
             return Some(generated);
         };
@@ -127,7 +127,7 @@ impl SnapshotDriver {
         let content = exported.content.clone();
         let (index, bytes) = (content.position.index.0, content.bytes());
         info!(region = id.region.0, index, bytes, parts = content.parts.len(), "a snapshot is made");
-        self.made.lock().insert(id, Arc::new(exported));
+        self.generated.lock().insert(id, Arc::new(exported));
         Ok(content)
     }
 

@@ -27,7 +27,7 @@ use tracing::info;
 
 use super::content::{SnapshotMeta, from_wire, to_wire};
 use crate::{
-    apply::burial,
+    apply::tombstone_writes,
     engine::{Engine, EngineError, PART_FAMILIES, WriteBatch, WriteOp, check_parts},
     keys::{self, ApplyState, Tombstone},
     log::{LogBatch, LogEngine, LogError, Position, RegionLog},
@@ -228,7 +228,7 @@ impl SnapshotInstaller {
             WriteOp::Delete(Cf::Meta, keys::snapshot_key(region.id)),
         ];
         for away in &self.task.merged_away {
-            ops.extend(burial(away.region, away.tombstone));
+            ops.extend(tombstone_writes(away.region, away.tombstone));
         }
         self.write(ops)?;
         self.engine.sync()

@@ -21,11 +21,11 @@ pub type Outcome = Result<(), String>;
 pub struct OutgoingSnapshot {
     to: StoreId,
     message: wire::RaftMessage,
-    made: Arc<GeneratedSnapshot>,
+    generated: Arc<GeneratedSnapshot>,
     part: usize,
     offset: u64,
     sent: u64,
-    told: Option<Box<dyn FnOnce(Outcome) + Send>>,
+    on_outcome: Option<Box<dyn FnOnce(Outcome) + Send>>,
 }
 
 impl OutgoingSnapshot {
@@ -35,7 +35,15 @@ impl OutgoingSnapshot {
         snapshot: Arc<GeneratedSnapshot>,
         on_outcome: impl FnOnce(Outcome) + Send + 'static,
     ) -> Self {
-        OutgoingSnapshot { to, message, made: snapshot, part: 0, offset: 0, sent: 0, told: Some(Box::new(on_outcome)) }
+        OutgoingSnapshot {
+            to,
+            message,
+            generated: snapshot,
+            part: 0,
+            offset: 0,
+            sent: 0,
+            on_outcome: Some(Box::new(on_outcome)),
+        }
     }
 
     /// The receiving store.
@@ -50,8 +58,8 @@ impl OutgoingSnapshot {
 
     /// Reads the next chunk of the snapshot's files from disk, to be sent. Returns `None` after the last one.
     pub fn next_block(&mut self) -> Result<Option<wire::SnapshotBlock>, EngineError> {
-        let Some(part) = self.made.content.parts.get(self.part) else { return Ok(None) };
-        let data = self.made.read(&part_name(self.part), self.offset, BLOCK_BYTES)?;
+        let Some(part) = self.generated.content.parts.get(self.part) else { return Ok(None) };
+        let data = self.generated.read(&part_name(self.part), self.offset, BLOCK_BYTES)?;
         if data.is_empty() {
             return Err(EngineError::Io(format!("part {} ends at {}", self.part, self.offset)));
         }
@@ -71,7 +79,7 @@ impl OutgoingSnapshot {
 
     /// Returns how long the whole transfer takes at the rate limit.
     pub fn pace_of_all(&self) -> Duration {
-        time_for(self.made.content.bytes())
+        time_for(self.generated.content.bytes())
     }
 
     /// Transfers the whole snapshot to a store in the same process, without the rate limit.
@@ -89,11 +97,11 @@ impl OutgoingSnapshot {
 
     /// Reports the transfer's outcome to the sending store.
     pub fn finish(mut self, outcome: Outcome) {
-        self.tell(outcome);
+        self.report_outcome(outcome);
     }
 
-    fn tell(&mut self, outcome: Outcome) {
-        if let Some(on_outcome) = self.told.take() {
+    fn report_outcome(&mut self, outcome: Outcome) {
+        if let Some(on_outcome) = self.on_outcome.take() {
             on_outcome(outcome);
         }
     }
@@ -105,6 +113,6 @@ fn time_for(bytes: u64) -> Duration {
 
 impl Drop for OutgoingSnapshot {
     fn drop(&mut self) {
-        self.tell(Err("the transfer was given up".into()));
+        self.report_outcome(Err("the transfer was given up".into()));
     }
 }

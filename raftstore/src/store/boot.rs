@@ -95,17 +95,17 @@ pub(super) fn replicas(
 ) -> Result<(Vec<Replica>, BTreeMap<RegionId, Tombstone>), BootError> {
     let snapshot = engine.snapshot();
     let mut regions = Vec::new();
-    each(&*snapshot, keys::region_keys(), |_, value| {
+    for_each_record(&*snapshot, keys::region_keys(), |_, value| {
         regions.push(keys::decode_region(value)?);
         Ok(())
     })?;
     let mut tombstones = BTreeMap::new();
-    each(&*snapshot, keys::tombstone_keys(), |key, value| {
+    for_each_record(&*snapshot, keys::tombstone_keys(), |key, value| {
         tombstones.insert(keys::region_of_key(key)?, keys::decode_tombstone(value)?);
         Ok(())
     })?;
     let (regions, left): (Vec<_>, Vec<_>) = regions.into_iter().partition(|r| r.peer_on(config.store).is_some());
-    bury(engine, &left, &mut tombstones)?;
+    destroy_removed(engine, &left, &mut tombstones)?;
     check_borders(&regions)?;
     mend_logs(&**log, &*snapshot, &regions, &tombstones)?;
     let cache_bytes = cache_share(regions.len());
@@ -123,7 +123,7 @@ fn check_borders(regions: &[Region]) -> Result<(), BootError> {
     }
 }
 
-pub(super) fn each(
+pub(super) fn for_each_record(
     snapshot: &dyn Snapshot,
     (first, end): (Bytes, Bytes),
     mut take: impl FnMut(&[u8], &[u8]) -> Result<(), BadRecord>,
@@ -138,7 +138,7 @@ pub(super) fn each(
 }
 
 /// Destroys the replicas that had applied their own removal but were not yet destroyed when the store crashed.
-fn bury(
+fn destroy_removed(
     engine: &dyn Engine,
     left: &[Region],
     tombstones: &mut BTreeMap<RegionId, Tombstone>,

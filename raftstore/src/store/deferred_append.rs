@@ -24,7 +24,7 @@ const HELD_BYTES_AT_MOST: usize = 64 << 10;
 /// The unsent messages for one store.
 #[derive(Default)]
 struct StoreQueue {
-    held: Vec<RaftMessage>,
+    messages: Vec<RaftMessage>,
     bytes: usize,
     /// The time until which appends are delayed for a follower that the quorum does not need.
     pause_ends: Option<Instant>,
@@ -58,22 +58,26 @@ impl DeferredAppends {
     pub(super) fn push(&mut self, store: StoreId, message: RaftMessage, may_wait: bool) {
         let lane = self.lanes.entry(store).or_default();
         lane.bytes += message.message.len();
-        lane.held.push(message);
+        lane.messages.push(message);
         lane.pause_ends = lane.pause_ends.filter(|_| may_wait && lane.bytes <= HELD_BYTES_AT_MOST);
     }
 
     /// Takes the queued messages that are due, grouped by destination store. Each of those stores then starts a new
     /// `pause`, during which appends that can wait are batched.
     pub(super) fn take_due(&mut self, now: Instant, pause: Duration) -> BTreeMap<StoreId, Vec<RaftMessage>> {
-        let is_due = |lane: &StoreQueue| !lane.held.is_empty() && lane.pause_ends.is_none_or(|end| end <= now);
+        let is_due = |lane: &StoreQueue| !lane.messages.is_empty() && lane.pause_ends.is_none_or(|end| end <= now);
         let take = |lane: &mut StoreQueue| {
             std::mem::replace(lane, StoreQueue { pause_ends: Some(now + pause), ..StoreQueue::default() })
         };
-        self.lanes.iter_mut().filter(|(_, lane)| is_due(lane)).map(|(store, lane)| (*store, take(lane).held)).collect()
+        self.lanes
+            .iter_mut()
+            .filter(|(_, lane)| is_due(lane))
+            .map(|(store, lane)| (*store, take(lane).messages))
+            .collect()
     }
 
     /// Returns when the next batch of delayed appends is due to be sent; `None` if none is delayed.
     pub(super) fn next_due(&self) -> Option<Instant> {
-        self.lanes.values().filter(|lane| !lane.held.is_empty()).filter_map(|lane| lane.pause_ends).min()
+        self.lanes.values().filter(|lane| !lane.messages.is_empty()).filter_map(|lane| lane.pause_ends).min()
     }
 }

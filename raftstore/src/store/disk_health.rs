@@ -37,7 +37,7 @@ const BACKOFF_MS: u64 = 20;
 const HANDED_OVER_A_TICK: usize = 100;
 
 /// Returns the disk space level for `free` bytes, with hysteresis relative to the level `before`.
-fn judge(before: DiskRoom, free: u64, reserve: u64) -> DiskRoom {
+fn space_level(before: DiskRoom, free: u64, reserve: u64) -> DiskRoom {
     let more = |limit: u64, was_below: bool| limit + if was_below { reserve / RETURN_PART } else { 0 };
     if free < more(reserve / LAST_PART, before == DiskRoom::None) {
         DiskRoom::None
@@ -52,7 +52,7 @@ impl StoreCore {
     /// Updates the disk space level from a new measurement of the free bytes.
     pub(super) fn disk_free(&mut self, free: u64) {
         let (store, reserve) = (self.config.store.0, self.config.disk_reserve);
-        let room = judge(self.room, free, reserve);
+        let room = space_level(self.room, free, reserve);
         if std::mem::replace(&mut self.room, room) == room {
             return;
         }
@@ -124,7 +124,7 @@ impl StoreCore {
         let Some(replica) = self.replicas.get(&region).filter(|replica| replica.leads()) else { return };
         let own_store = self.config.store;
         let voters = replica.region().peers.iter().filter(|peer| peer.role == PeerRole::Voter).map(|peer| peer.store);
-        let mut heirs = Vec::from_iter(voters.filter(|store| *store != own_store && self.beats.lives(*store)));
+        let mut heirs = Vec::from_iter(voters.filter(|store| *store != own_store && self.beats.is_store_alive(*store)));
         heirs.sort_by_key(|store| (self.disk_defect(*store).is_some(), *store < own_store, *store));
         if let Some(replica) = self.replica(region) {
             heirs.into_iter().find(|heir| replica.give_up(now, |store| store == *heir));
@@ -155,7 +155,7 @@ mod tests {
         let looks = [600, 500, 540, 580, 500, 120, 180, 200, 500, 600];
         let mut room = DiskRoom::Enough;
         let seen = looks.map(|free| {
-            room = judge(room, free, 512);
+            room = space_level(room, free, 512);
             room as i32
         });
         assert_eq!(seen, [0, 1, 1, 0, 1, 2, 2, 1, 1, 0]);

@@ -103,7 +103,7 @@ impl StoreCore {
         }
         let region = RegionId(envelope.region_id);
         // Hibernate only if the sender's store sends store-level heartbeats; otherwise its failure would go unnoticed.
-        envelope.sleeps &= envelope.from.is_some_and(|from| self.beats.lives(StoreId(from.store_id)));
+        envelope.sleeps &= envelope.from.is_some_and(|from| self.beats.is_store_alive(StoreId(from.store_id)));
         let to = envelope.to.and_then(|p| Peer::try_from(p).ok());
         let Some(replica) = self.replicas.get_mut(&region) else {
             return self.received_by_nobody(now, region, to, envelope, out);
@@ -237,7 +237,7 @@ impl StoreCore {
 
     /// Stops the replicas that have been removed from this store (`out.removed`), and schedules the deletion of their
     /// data.
-    pub(super) fn bury(&mut self, out: &mut Outbox) {
+    pub(super) fn stop_removed_replicas(&mut self, out: &mut Outbox) {
         for Removal { region, epoch, reason, merged } in std::mem::take(&mut out.removed) {
             if self.replicas.get(&region).is_some_and(Replica::is_taking_snapshot) {
                 self.snapshots.defer(Removal { region, epoch, reason, merged });

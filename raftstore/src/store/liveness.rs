@@ -21,7 +21,7 @@ use crate::{clock::Instant, config::Planted, region::outbox::Outbox};
 /// What another store has reported in its store-level heartbeats.
 struct RemoteStore {
     boot_id: u64,
-    heard: Instant,
+    last_heartbeat: Instant,
     silent: bool,
     room: DiskRoom,
     lacks_pd: bool,
@@ -67,7 +67,7 @@ impl StoreLiveness {
     }
 
     /// Returns whether store-level heartbeats are arriving from the store.
-    pub(super) fn lives(&self, store: StoreId) -> bool {
+    pub(super) fn is_store_alive(&self, store: StoreId) -> bool {
         self.neighbours.get(&store).is_some_and(|neighbour| !neighbour.silent)
     }
 
@@ -113,7 +113,8 @@ impl StoreLiveness {
     /// Records another store's heartbeat. Returns whether that store is new or has restarted.
     fn heard(&mut self, now: Instant, beat: wire::StoreBeat) -> bool {
         let (store, room) = (StoreId(beat.store_id), beat.room());
-        let neighbour = RemoteStore { boot_id: beat.boot_id, heard: now, silent: false, room, lacks_pd: beat.lacks_pd };
+        let neighbour =
+            RemoteStore { boot_id: beat.boot_id, last_heartbeat: now, silent: false, room, lacks_pd: beat.lacks_pd };
         let before = self.neighbours.insert(store, neighbour);
         self.set_damaged(store, beat.damaged);
         if (room != DiskRoom::Enough) != self.full.contains(&store) {
@@ -131,7 +132,7 @@ impl StoreLiveness {
     fn fallen_silent(&mut self, now: Instant, election: Duration) -> Vec<StoreId> {
         let mut fallen = Vec::new();
         for (store, neighbour) in &mut self.neighbours {
-            if !neighbour.silent && now.since(neighbour.heard) >= election {
+            if !neighbour.silent && now.since(neighbour.last_heartbeat) >= election {
                 neighbour.silent = true;
                 fallen.push(*store);
             }
@@ -142,7 +143,7 @@ impl StoreLiveness {
 
 impl StoreCore {
     /// Detects silent stores and sends this store's own heartbeats. Call it every tick.
-    pub(super) fn beat(&mut self, now: Instant, out: &mut Outbox) {
+    pub(super) fn tick_heartbeats(&mut self, now: Instant, out: &mut Outbox) {
         let election = self.config.election_timeout();
         for store in self.beats.fallen_silent(now, election) {
             self.lost_store(now, store);
@@ -189,7 +190,7 @@ impl StoreCore {
             return;
         }
         for (region, replica) in &mut self.replicas {
-            if replica.lost_store(now, store, |store| self.beats.lives(store)) {
+            if replica.lost_store(now, store, |store| self.beats.is_store_alive(store)) {
                 self.dirty.insert(*region);
             }
         }
@@ -209,11 +210,11 @@ mod tests {
         let (mut beats, election) = (StoreLiveness::new(at(0)), Duration::from_millis(1000));
         let beat = |boot_id| wire::StoreBeat { store_id: 2, boot_id, ..Default::default() };
         assert!(beats.heard(at(0), beat(7)), "it was not known");
-        assert!(!beats.heard(at(900), beat(7)) && beats.lives(StoreId(2)));
+        assert!(!beats.heard(at(900), beat(7)) && beats.is_store_alive(StoreId(2)));
         assert!(beats.fallen_silent(at(1800), election).is_empty());
         assert_eq!(beats.fallen_silent(at(1900), election), [StoreId(2)]);
-        assert!(beats.fallen_silent(at(2000), election).is_empty() && !beats.lives(StoreId(2)));
-        assert!(!beats.heard(at(2100), beat(7)) && beats.lives(StoreId(2)));
+        assert!(beats.fallen_silent(at(2000), election).is_empty() && !beats.is_store_alive(StoreId(2)));
+        assert!(!beats.heard(at(2100), beat(7)) && beats.is_store_alive(StoreId(2)));
         assert!(beats.heard(at(2200), beat(8)), "another process");
     }
 }

@@ -140,7 +140,7 @@ impl StoreCore {
                 absorbed: absorbed.is_some(),
                 target_version: absorbed.map(|(_, version)| version).unwrap_or_default(),
             };
-            return judge(source, to, from, verdict, out);
+            return apply_merge_verdict(source, to, from, verdict, out);
         }
         let prepared = self.replicas.get(&source).and_then(|s| Some((s.region().clone(), s.prepared()?.clone())));
         if let Some(replica) = self.replica(target).filter(|replica| replica.peer().id == to.id)
@@ -201,12 +201,12 @@ impl StoreCore {
                 absorbed: true,
                 target_version: version,
             };
-            judge(region, own_peer, from, verdict, out);
+            apply_merge_verdict(region, own_peer, from, verdict, out);
         }
     }
 }
 
-fn judge(source: RegionId, own_peer: Peer, to: Peer, verdict: wire::MergeVerdict, out: &mut Outbox) {
+fn apply_merge_verdict(source: RegionId, own_peer: Peer, to: Peer, verdict: wire::MergeVerdict, out: &mut Outbox) {
     let envelope = wire::RaftMessage {
         region_id: source.0,
         from: Some(own_peer.into()),

@@ -144,17 +144,17 @@ impl StoreCore {
         let (mut out, mut slow_score) = (Outbox::new(self.snapshots.orders(self.beats.full())), None);
         for event in events {
             self.step(now, event, &mut out);
-            self.bury(&mut out);
+            self.stop_removed_replicas(&mut out);
         }
         if now.since(self.last_tick) >= self.config.tick {
             // Run only one tick, even if a stall made the store miss several. A burst of ticks would fire timeouts.
             self.last_tick = now;
             if self.config.hibernates {
-                self.beat(now, &mut out);
+                self.tick_heartbeats(now, &mut out);
             }
             self.tick(now, &mut out);
             self.hand_over(now);
-            slow_score = Some(self.writes.pace.look(now));
+            slow_score = Some(self.writes.pace.update_score(now));
         }
         self.open_gates(&mut out);
         while !self.dirty.is_empty() {
@@ -164,7 +164,7 @@ impl StoreCore {
             self.gated.extend(out.gated.drain(..));
             self.open_gates(&mut out);
             self.talk_to_itself(now, &mut out);
-            self.bury(&mut out);
+            self.stop_removed_replicas(&mut out);
         }
         Effects { slow_score, ..self.effects(now, out) }
     }
@@ -201,7 +201,7 @@ impl StoreCore {
             Event::Received(envelopes) => {
                 for envelope in envelopes {
                     self.received(now, envelope, out);
-                    self.bury(out);
+                    self.stop_removed_replicas(out);
                 }
             }
             Event::Propose(request) => {
@@ -235,7 +235,7 @@ impl StoreCore {
             Event::Applied(applied) => {
                 for applied in applied {
                     self.applied(now, applied, out);
-                    self.bury(out);
+                    self.stop_removed_replicas(out);
                 }
             }
             Event::MaintenanceDone => {

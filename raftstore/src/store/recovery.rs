@@ -22,7 +22,7 @@ use raft::eraftpb::EntryType;
 use tracing::warn;
 
 use super::{
-    boot::{BootError, apply_state, check_log, each},
+    boot::{BootError, apply_state, check_log, for_each_record},
     lifecycle::first_records,
 };
 use crate::{
@@ -67,17 +67,17 @@ pub struct RecoveryFloor {
 }
 
 /// Lists the replicas of a stopped store, by region id, without changing anything.
-pub fn remains(engine: &dyn Engine, log: &dyn LogEngine) -> Result<Vec<SurvivingReplica>, BootError> {
+pub fn list_replicas(engine: &dyn Engine, log: &dyn LogEngine) -> Result<Vec<SurvivingReplica>, BootError> {
     let snapshot = engine.snapshot();
     let mut regions = Vec::new();
-    each(&*snapshot, keys::region_keys(), |_, value| {
+    for_each_record(&*snapshot, keys::region_keys(), |_, value| {
         regions.push(keys::decode_region(value)?);
         Ok(())
     })?;
-    regions.into_iter().map(|region| one(&*snapshot, log, region)).collect()
+    regions.into_iter().map(|region| read_replica(&*snapshot, log, region)).collect()
 }
 
-fn one(snapshot: &dyn Snapshot, log: &dyn LogEngine, region: Region) -> Result<SurvivingReplica, BootError> {
+fn read_replica(snapshot: &dyn Snapshot, log: &dyn LogEngine, region: Region) -> Result<SurvivingReplica, BootError> {
     let taking_snapshot = snapshot.get(Cf::Meta, &keys::snapshot_key(region.id))?.is_some();
     let applied = apply_state(snapshot, region.id)?.map_or(Position::default(), |a| a.applied);
     // A region that was split off just before the crash has no log yet.
@@ -328,7 +328,7 @@ mod tests {
         let epoch = region().epoch;
         let after = Epoch { version: 2, ..epoch };
         let fixture = Fixture::with(vec![put(6, epoch, "c"), split_at(7, epoch, "g", 7), put(8, after, "d")]);
-        let before = remains(&*fixture.engine, &*fixture.log).unwrap();
+        let before = list_replicas(&*fixture.engine, &*fixture.log).unwrap();
         assert_eq!((before[0].last.index, before[0].applied), (LogIndex(8), INITIAL));
         let now = fixture.alone(ID).unwrap();
         assert_eq!((now.peers, now.epoch), (vec![peer(1)], Epoch { conf_ver: 101, version: 2 }));
@@ -337,7 +337,7 @@ mod tests {
         assert_eq!((log.hard_state.term, log.hard_state.vote, log.hard_state.commit), (51, 0, 8));
         // Applying the log has split off region 7. It has no quorum either, and must be recovered although it has no
         // log yet.
-        let found = remains(&*fixture.engine, &*fixture.log).unwrap();
+        let found = list_replicas(&*fixture.engine, &*fixture.log).unwrap();
         assert_eq!(found.iter().map(|r| r.region.id.0).collect::<Vec<_>>(), [2, 7]);
         let born = fixture.alone(RegionId(7)).unwrap();
         assert_eq!((born.range, born.peers.len()), (KeyRange::new("g", "m"), 1));
@@ -359,7 +359,7 @@ mod tests {
     #[test]
     fn a_survivor_that_its_own_log_removes_stays_and_twice_is_once() {
         let fixture = Fixture::with(vec![put(6, region().epoch, "c"), removal_of_the_survivor(7, region().epoch)]);
-        let found = remains(&*fixture.engine, &*fixture.log).unwrap();
+        let found = list_replicas(&*fixture.engine, &*fixture.log).unwrap();
         assert_eq!(found[0].unapplied_memberships, [Region { peers: vec![peer(2), peer(3)], ..region() }]);
         let once = fixture.alone(ID).unwrap();
         assert_eq!(once.peers, [peer(1)]);
@@ -371,7 +371,7 @@ mod tests {
         let fixture = Fixture::with(vec![]);
         let marker = WriteOp::Put(Cf::Meta, keys::snapshot_key(ID), Bytes::from_static(b"x"));
         fixture.engine.write(WriteBatch { ops: vec![marker] }).unwrap();
-        assert!(remains(&*fixture.engine, &*fixture.log).unwrap()[0].taking_snapshot);
+        assert!(list_replicas(&*fixture.engine, &*fixture.log).unwrap()[0].taking_snapshot);
         assert!(fixture.alone(ID).unwrap_err().to_string().contains("half taken"));
         assert!(fixture.alone(RegionId(9)).unwrap_err().to_string().contains("not here"));
     }

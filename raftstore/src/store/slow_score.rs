@@ -57,7 +57,7 @@ impl SlowScore {
     }
 
     /// Updates the disk's slowness score and returns it, from 0 (healthy) to 100. Call it every tick.
-    pub(super) fn look(&mut self, now: Instant) -> u32 {
+    pub(super) fn update_score(&mut self, now: Instant) -> u32 {
         let elapsed = now.since(std::mem::replace(&mut self.looked, now));
         let slow = std::mem::take(&mut self.slow).min(STALL_MAX);
         let well = elapsed.saturating_sub(slow);
@@ -81,7 +81,7 @@ mod tests {
         while now < end {
             pace.wrote(at(now + took), at(now));
             now += took;
-            score = pace.look(at(now));
+            score = pace.update_score(at(now));
         }
         score
     }
@@ -103,8 +103,8 @@ mod tests {
         for n in 0..10 {
             pace.wrote(at(2_000), at(n * 100));
         }
-        assert_eq!(pace.look(at(2_000)), 30);
+        assert_eq!(pace.update_score(at(2_000)), 30);
         pace.wrote(at(3_602_000), at(2_000));
-        assert!(pace.look(at(3_602_000)) < 50, "the machine was asleep for an hour");
+        assert!(pace.update_score(at(3_602_000)) < 50, "the machine was asleep for an hour");
     }
 }

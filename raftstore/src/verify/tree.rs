@@ -113,19 +113,19 @@ impl Builder {
     pub fn finish(mut self) -> MerkleTree {
         self.close(Bytes::new());
         let mut levels = vec![Level { bits: LOWEST_BITS, nodes: self.nodes }];
-        while let Some(above) = levels.last().filter(|l| l.nodes.len() > 1).and_then(above) {
+        while let Some(above) = levels.last().filter(|l| l.nodes.len() > 1).and_then(parent_level) {
             levels.push(above);
         }
         levels.reverse();
         let top = levels.first().expect("there is the lowest");
-        let root = if let [only] = &*top.nodes { only.hash } else { over(&top.nodes) };
+        let root = if let [only] = &*top.nodes { only.hash } else { hash_children(&top.nodes) };
         let small = levels.iter().take_while(|l| l.nodes.len() <= NODES_KEPT).count();
         levels.truncate(small.max(1));
         MerkleTree { range: self.range, records: self.records, root, levels }
     }
 }
 
-fn over(children: &[Node]) -> Hash {
+fn hash_children(children: &[Node]) -> Hash {
     let mut hash = Sha256::new();
     for child in children {
         field(&mut hash, &child.start);
@@ -135,7 +135,7 @@ fn over(children: &[Node]) -> Hash {
 }
 
 /// Builds the level above `level`; `None` if that is the highest possible.
-fn above(level: &Level) -> Option<Level> {
+fn parent_level(level: &Level) -> Option<Level> {
     let bits = level.bits + STEP_BITS;
     if bits > HIGHEST_BITS {
         return None;
@@ -145,7 +145,7 @@ fn above(level: &Level) -> Option<Level> {
     while let Some((first, others)) = rest.split_first() {
         let count = 1 + others.iter().take_while(|n| zero_bits(&n.start) < bits).count();
         let (children, next) = rest.split_at(count);
-        nodes.push(Node { start: first.start.clone(), hash: over(children) });
+        nodes.push(Node { start: first.start.clone(), hash: hash_children(children) });
         rest = next;
     }
     Some(Level { bits, nodes })
@@ -163,9 +163,9 @@ pub fn differences(a: &MerkleTree, b: &MerkleTree) -> Vec<KeyRange> {
     let mut ranges = vec![a.range.clone()];
     for level in &a.levels {
         let Some(other) = b.levels.iter().find(|l| l.bits == level.bits) else { continue };
-        ranges = ranges.iter().flat_map(|range| within(range, &level.nodes, &other.nodes)).collect();
+        ranges = ranges.iter().flat_map(|range| differing_ranges(range, &level.nodes, &other.nodes)).collect();
     }
-    joined(ranges)
+    coalesce_ranges(ranges)
 }
 
 fn later_end(a: &KeyRange, b: &KeyRange) -> Bytes {
@@ -174,8 +174,8 @@ fn later_end(a: &KeyRange, b: &KeyRange) -> Bytes {
 
 /// Compares the nodes `a` and `b` of the same level of two Merkle trees, and returns the parts of `range` in which they
 /// differ. The parts are cut only at node boundaries that both trees have.
-fn within(range: &KeyRange, a: &[Node], b: &[Node]) -> Vec<KeyRange> {
-    let (a, b) = (inside(range, a), inside(range, b));
+fn differing_ranges(range: &KeyRange, a: &[Node], b: &[Node]) -> Vec<KeyRange> {
+    let (a, b) = (nodes_in_range(range, a), nodes_in_range(range, b));
     let starts: BTreeSet<_> = b.iter().map(|n| &n.start).collect();
     let common: Vec<_> = a.iter().map(|n| &n.start).filter(|s| starts.contains(s)).collect();
     let mut different = Vec::new();
@@ -183,7 +183,7 @@ fn within(range: &KeyRange, a: &[Node], b: &[Node]) -> Vec<KeyRange> {
         let end = common.get(at + 1).map_or(&range.end, |end| end);
         let part = KeyRange::new(start.clone(), end.clone());
         // This compares the nodes' start keys as well as their hashes.
-        if inside(&part, a) != inside(&part, b) {
+        if nodes_in_range(&part, a) != nodes_in_range(&part, b) {
             different.push(part);
         }
     }
@@ -191,13 +191,13 @@ fn within(range: &KeyRange, a: &[Node], b: &[Node]) -> Vec<KeyRange> {
 }
 
 /// Returns those of the sorted Merkle tree `nodes` whose first key lies in `range`.
-fn inside<'a>(range: &KeyRange, nodes: &'a [Node]) -> &'a [Node] {
+fn nodes_in_range<'a>(range: &KeyRange, nodes: &'a [Node]) -> &'a [Node] {
     let first = nodes.partition_point(|n| n.start < range.start);
     let end = if range.end.is_empty() { nodes.len() } else { nodes.partition_point(|n| n.start < range.end) };
     &nodes[first..end]
 }
 
-fn joined(ranges: Vec<KeyRange>) -> Vec<KeyRange> {
+fn coalesce_ranges(ranges: Vec<KeyRange>) -> Vec<KeyRange> {
     let mut joined: Vec<KeyRange> = Vec::new();
     for range in ranges {
         match joined.last_mut() {

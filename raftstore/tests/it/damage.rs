@@ -11,7 +11,7 @@ use proto::{Cf, LogIndex, RegionId, Term};
 use raft::eraftpb::{Entry, HardState};
 use raftstore::{
     engine::{
-        Engine, EngineError, Integrity, WriteBatch, WriteOp,
+        DamageDetection, Engine, EngineError, WriteBatch, WriteOp,
         ledger::SyncLedger,
         rocks::{RocksEngine, RocksOptions},
     },
@@ -24,9 +24,9 @@ const FIRST: u64 = 6;
 const LAST: u64 = 9;
 const SMALL: RocksOptions = RocksOptions { block_cache_bytes: 1 << 20, memtable_bytes: 1 << 20, background_jobs: 1 };
 
-fn integrity(directory: &Path) -> Integrity {
+fn integrity(directory: &Path) -> DamageDetection {
     let ledger = SyncLedger::open(&directory.join("SYNCED")).unwrap();
-    Integrity { ledger: Some(Arc::new(ledger)), ..Integrity::default() }
+    DamageDetection { ledger: Some(Arc::new(ledger)), ..DamageDetection::default() }
 }
 
 fn files(directory: &Path) -> Vec<PathBuf> {

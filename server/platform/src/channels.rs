@@ -43,7 +43,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
 /// A cache of gRPC connections, which are opened lazily and reconnect automatically.
 #[derive(Debug, Default)]
 pub struct Channels {
-    known: Mutex<HashMap<Arc<str>, Channel>>,
+    by_address: Mutex<HashMap<Arc<str>, Channel>>,
     tls: Option<Arc<Tls>>,
     routes: Arc<Routes>,
     /// The runtime that drives the connections. If `None`, each uses the runtime of the thread that opens it.
@@ -58,14 +58,14 @@ impl Channels {
 
     /// Like [`Channels::new`], but the connections follow `routes`.
     pub fn with_routes(tls: Option<Arc<Tls>>, routes: Arc<Routes>) -> Channels {
-        Channels { known: Mutex::default(), tls, routes, runtime: tokio::runtime::Handle::try_current().ok() }
+        Channels { by_address: Mutex::default(), tls, routes, runtime: tokio::runtime::Handle::try_current().ok() }
     }
 
     /// Returns a second connection cache with the same settings. It opens its own connections, so that its traffic does
     /// not delay calls made through `self`.
     pub fn separate(&self) -> Channels {
         Channels {
-            known: Mutex::default(),
+            by_address: Mutex::default(),
             tls: self.tls.clone(),
             routes: self.routes.clone(),
             runtime: self.runtime.clone(),
@@ -92,7 +92,7 @@ impl Channels {
 
     /// Returns the shared connection to `address` (`host:port`). Fails only if the address is malformed.
     pub fn to(&self, address: &Arc<str>) -> Result<Channel, tonic::transport::Error> {
-        let mut channels = self.known.lock();
+        let mut channels = self.by_address.lock();
         if let Some(channel) = channels.get(address) {
             return Ok(channel.clone());
         }

@@ -99,7 +99,7 @@ impl Tasks {
     }
     /// Spawns `task`. If it panics, only that task ends, and the panic is logged under the name `what`.
     pub fn run(&self, description: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        self.tracker.spawn_on(caught(description, task), &self.runtime);
+        self.tracker.spawn_on(catch_panic(description, task), &self.runtime);
     }
     /// Cancels all present and future tasks of [`kv::Spawn::spawn_bulk`], and waits until they are gone.
     pub async fn end_bulk(&self) {
@@ -109,7 +109,7 @@ impl Tasks {
     }
 }
 
-async fn caught(description: &'static str, task: impl Future<Output = ()>) {
+async fn catch_panic(description: &'static str, task: impl Future<Output = ()>) {
     if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
         tracing::error!(task = description, panic = panic_message(&*panic), "a task panicked and was ended");
     }
@@ -126,7 +126,7 @@ impl kv::Spawn for Tasks {
             Some(pause) => kv::Clock::sleep(&SystemClock, pause).then(|()| task).boxed(),
             None => task,
         };
-        let task = self.bulk_ends.clone().run_until_cancelled_owned(caught("bulk", task));
+        let task = self.bulk_ends.clone().run_until_cancelled_owned(catch_panic("bulk", task));
         self.bulk.spawn_on(task, &crate::background::runtime_for_bulk().unwrap_or_else(|| self.runtime.clone()));
     }
 

@@ -25,7 +25,7 @@ const ROUNDS: usize = 4;
 
 /// The waker that all tasks of the connection share.
 #[derive(Default)]
-struct Signal {
+struct ConnectionWaker {
     /// Whether the tasks have been woken since their last poll. The flag is cleared only while holding the tasks'
     /// mutex, right before the next poll.
     is_woken: AtomicBool,
@@ -35,7 +35,7 @@ struct Signal {
     runtime_task: AtomicWaker,
 }
 
-impl Wake for Signal {
+impl Wake for ConnectionWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
@@ -53,14 +53,14 @@ impl Wake for Signal {
 pub struct InlineTasks {
     running: Mutex<FuturesUnordered<Task>>,
     added: Arc<Mutex<Vec<Task>>>,
-    signal: Arc<Signal>,
+    signal: Arc<ConnectionWaker>,
     runtime: Handle,
 }
 
 /// A hyper executor that spawns tasks into an [`InlineTasks`]. It holds the task list by a weak reference, because the
 /// tasks hold the executor, and a strong one would form a cycle.
 #[derive(Clone)]
-pub struct Executor(Weak<Mutex<Vec<Task>>>, Arc<Signal>);
+pub struct Executor(Weak<Mutex<Vec<Task>>>, Arc<ConnectionWaker>);
 
 impl hyper::rt::Executor<Task> for Executor {
     fn execute(&self, task: Task) {

@@ -185,7 +185,7 @@ async fn authenticate(server: &Server, peer: &Peer, credentials: Credentials) ->
         server,
         sql_node,
         &Identity { user: user.clone(), database: database.clone(), address: peer.address },
-        sql::Work::Connect,
+        sql::ConsoleTask::Connect,
     )
     .await?;
     let role_oid = role_oid(gateway, &user).filter(|_| gateway.may_monitor(&user));

@@ -9,7 +9,7 @@ use web_console::attention::{Activity, LOCK_WAIT_SECONDS, TRANSACTION_MINUTES};
 use super::{
     login::Viewer,
     reply::{ApiError, Reply, json, json_text, read_json},
-    sql::{self, Identity, Work},
+    sql::{self, ConsoleTask, Identity},
 };
 use crate::process::Server;
 
@@ -60,7 +60,7 @@ const COMMANDS: &str = "\
 
 /// Runs a query that returns one value.
 pub(super) async fn value(server: &Server, viewer: &Viewer, query: String) -> Result<String, ApiError> {
-    Ok(sql::run(server, &viewer.sql_node, &viewer.identity, Work::Query(query)).await?.concat())
+    Ok(sql::run(server, &viewer.sql_node, &viewer.identity, ConsoleTask::Query(query)).await?.concat())
 }
 
 /// Answers with a JSON object that has the rows of each query under the query's name.
@@ -139,7 +139,7 @@ pub(super) async fn plan(State(server): State<Arc<Server>>, viewer: Viewer, body
     let author = Identity { user: role, database, address: viewer.identity.address };
     // Report all errors as status 400. EXPLAIN runs as the role that issued the statement. If that role cannot log in,
     // the browser would mistake the resulting status 401 for the end of its own login.
-    let lines = sql::run(&server, &viewer.sql_node, &author, Work::Plan { statement: query, search_path }).await;
+    let lines = sql::run(&server, &viewer.sql_node, &author, ConsoleTask::Plan { statement: query, search_path }).await;
     json(&serde_json::json!({ "plan": lines.map_err(|error| ApiError::bad_request(error.message))? }))
 }
 

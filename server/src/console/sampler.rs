@@ -31,7 +31,7 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 const CONCURRENT_CALLS: usize = 32;
 
 /// A reading of this node's cumulative counters. A chart sample is the difference between two readings.
-struct Totals {
+struct CounterReading {
     at: Instant,
     statements: u64,
     errors: u64,
@@ -41,14 +41,14 @@ struct Totals {
     written_bytes: u64,
 }
 
-impl Totals {
-    fn read(server: &Server, cpu: &node::CpuProbe) -> Totals {
+impl CounterReading {
+    fn read(server: &Server, cpu: &node::CpuProbe) -> CounterReading {
         let counters = server.sql_listener.counters();
         let metric = counters.statement_seconds.metric();
         let histogram = metric.get_histogram();
         let cumulative = histogram.get_bucket().iter().map(|bucket| bucket.get_cumulative_count());
         let cumulative = cumulative.chain([histogram.get_sample_count()]);
-        Totals {
+        CounterReading {
             at: SystemClock.now(),
             statements: counters.statements.load(Ordering::Relaxed),
             errors: counters.errors.load(Ordering::Relaxed),
@@ -61,7 +61,7 @@ impl Totals {
     }
 
     /// Returns a chart sample that holds the increase of each counter since the reading `before`.
-    fn since(&self, before: &Totals) -> Sample {
+    fn since(&self, before: &CounterReading) -> Sample {
         let growth = |(now, before): (&u64, &u64)| u32::try_from(now.saturating_sub(*before)).unwrap_or(u32::MAX);
         Sample {
             interval_ms: self.at.since(before.at).as_millis() as u64,
@@ -84,11 +84,11 @@ fn written_bytes() -> Option<u64> {
 /// Takes a sample of this node at each multiple of [`SAMPLE_MS`], until the node drains.
 pub(super) async fn measure(server: Arc<Server>) {
     let cpu = cpu_probe();
-    let mut before = Totals::read(&server, &cpu);
+    let mut before = CounterReading::read(&server, &cpu);
     while server.sql_listener.phase() == Phase::Serving {
         SystemClock.sleep(Duration::from_millis(SAMPLE_MS - SystemClock.wall_ms() % SAMPLE_MS)).await;
         let at_ms = (SystemClock.wall_ms() + SAMPLE_MS / 2) / SAMPLE_MS * SAMPLE_MS;
-        let (totals, data_dir) = (Totals::read(&server, &cpu), server.settings.data_dir.clone());
+        let (totals, data_dir) = (CounterReading::read(&server, &cpu), server.settings.data_dir.clone());
         let disk = on_thread(move || rustix::fs::statvfs(&data_dir)).await;
         let sample = Sample {
             at_ms,

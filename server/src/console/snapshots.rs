@@ -74,17 +74,17 @@ async fn refreshed(server: &Server, age_max_ms: fn(&Snapshot) -> u64) -> MutexGu
     state
 }
 
-async fn ask<T>(call: impl Future<Output = Result<T, kv::PdError>>) -> Result<T, String> {
+async fn with_timeout<T>(call: impl Future<Output = Result<T, kv::PdError>>) -> Result<T, String> {
     timeout(PD_TIMEOUT, call).await.map_err(|_| "PD does not answer")?.map_err(|error| error.to_string())
 }
 
 async fn fetch(server: &Server) -> Result<(Snapshot, Vec<OperatorStatus>), String> {
     let gateway = server.sql_listener.gateway().ok_or("this node has not found its cluster yet")?;
     let pd = server.node.pd_client();
-    let status = ask(pd.cluster_status()).await?;
+    let status = with_timeout(pd.cluster_status()).await?;
     let (mut regions, mut rest) = (Vec::new(), KeyRange::default());
     loop {
-        let page = ask(pd.regions(&rest, PAGE_REGIONS)).await?;
+        let page = with_timeout(pd.regions(&rest, PAGE_REGIONS)).await?;
         let end = page.last().and_then(|last| Some(last.region.as_ref()?.range.as_ref()?.end_key.clone()));
         regions.extend(page);
         match end {
@@ -92,7 +92,8 @@ async fn fetch(server: &Server) -> Result<(Snapshot, Vec<OperatorStatus>), Strin
             _ => break,
         }
     }
-    let operators = ask(pd.operators(OperatorsRequest { id: 0, finished: true, region_id: 0 })).await?.operators;
+    let operators =
+        with_timeout(pd.operators(OperatorsRequest { id: 0, finished: true, region_id: 0 })).await?.operators;
     let tables = table_names(&gateway.known_catalog());
     Ok((Snapshot::new(SystemClock.wall_ms(), &status, regions, &tables), operators))
 }

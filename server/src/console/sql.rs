@@ -47,7 +47,7 @@ pub(super) struct Identity {
 }
 
 /// The work that the console does in a short SQL session.
-pub(super) enum Work {
+pub(super) enum ConsoleTask {
     /// Only opens the session, to check that the role may connect.
     Connect,
     /// Runs one of the console's own single-column queries. The search path is `pg_catalog`, so that a user's function
@@ -67,11 +67,13 @@ pub(super) async fn run(
     server: &Server,
     sql_node: &Arc<SqlNode>,
     identity: &Identity,
-    work: Work,
+    work: ConsoleTask,
 ) -> Result<Vec<String>, ApiError> {
     let settings = match &work {
-        Work::Plan { search_path, .. } => vec![("plan_cache_mode", "force_generic_plan"), ("search_path", search_path)],
-        Work::Connect | Work::Query(_) => vec![("search_path", "pg_catalog")],
+        ConsoleTask::Plan { search_path, .. } => {
+            vec![("plan_cache_mode", "force_generic_plan"), ("search_path", search_path)]
+        }
+        ConsoleTask::Connect | ConsoleTask::Query(_) => vec![("search_path", "pg_catalog")],
     };
     let startup = Startup {
         user: identity.user.clone(),
@@ -93,14 +95,14 @@ pub(super) async fn run(
     timeout(REQUEST_TIMEOUT, answer).await.map_err(|_| ApiError::unavailable("SQL did not answer in time"))?
 }
 
-async fn in_session(sql_node: Arc<SqlNode>, startup: Startup, work: Work) -> SqlResult<Vec<String>> {
+async fn in_session(sql_node: Arc<SqlNode>, startup: Startup, work: ConsoleTask) -> SqlResult<Vec<String>> {
     let mut session = sql_node.connect(startup)?;
     let database = session.backend().database.id;
     let work = async move {
         let result = match work {
-            Work::Connect => Ok(Vec::new()),
-            Work::Query(query) => fetch(&mut session, &query).await,
-            Work::Plan { statement, .. } => explain(&mut session, &statement).await,
+            ConsoleTask::Connect => Ok(Vec::new()),
+            ConsoleTask::Query(query) => fetch(&mut session, &query).await,
+            ConsoleTask::Plan { statement, .. } => explain(&mut session, &statement).await,
         };
         session.close().await;
         result

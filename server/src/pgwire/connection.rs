@@ -111,7 +111,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     pub async fn run(mut self) {
         self.ready();
         let end = loop {
-            if let Err(end) = self.turn().await {
+            if let Err(end) = self.handle_message().await {
                 break end;
             }
         };
@@ -130,7 +130,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     }
 
     /// Handles one message. An error ends the connection.
-    async fn turn(&mut self) -> Result<(), MessageError> {
+    async fn handle_message(&mut self) -> Result<(), MessageError> {
         // Yield now and then, because a pipelining client never makes this task wait.
         tokio::task::consume_budget().await;
         let frame = self.next_message().await?;
@@ -243,7 +243,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                 return self.observe(None, (began, span), done);
             }
             PgWireFrontendMessage::Parse(parse) => {
-                self.session.parse(named(&parse.name), &parse.query, &parse.type_oids).await?;
+                self.session.parse(name_or_unnamed(&parse.name), &parse.query, &parse.type_oids).await?;
                 self.wire.say().message(ParseComplete::new());
             }
             PgWireFrontendMessage::Bind(bind) => {
@@ -251,20 +251,20 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                 self.wire.say().message(BindComplete::new());
             }
             PgWireFrontendMessage::Describe(describe) if describe.target_type == TARGET_TYPE_BYTE_STATEMENT => {
-                self.describe_statement(named(&describe.name)).await?;
+                self.describe_statement(name_or_unnamed(&describe.name)).await?;
             }
             PgWireFrontendMessage::Describe(portal) => {
-                let fields = self.session.describe_portal(named(&portal.name)).await?;
+                let fields = self.session.describe_portal(name_or_unnamed(&portal.name)).await?;
                 self.fields(fields.as_deref())?;
             }
             // A negative limit means none, as in PostgreSQL.
             PgWireFrontendMessage::Execute(portal) => {
-                return self.execute(named(&portal.name), u32::try_from(portal.max_rows).unwrap_or(0)).await;
+                return self.execute(name_or_unnamed(&portal.name), u32::try_from(portal.max_rows).unwrap_or(0)).await;
             }
             PgWireFrontendMessage::Close(close) => {
                 match close.target_type {
-                    TARGET_TYPE_BYTE_STATEMENT => self.session.close_statement(named(&close.name)),
-                    _ => self.session.close_portal(named(&close.name)),
+                    TARGET_TYPE_BYTE_STATEMENT => self.session.close_statement(name_or_unnamed(&close.name)),
+                    _ => self.session.close_portal(name_or_unnamed(&close.name)),
                 }
                 self.wire.say().message(CloseComplete::new());
             }
@@ -314,7 +314,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     async fn bind(&mut self, bind: Bind) -> Result<(), MessageError> {
         let param_formats = formats(&bind.parameter_format_codes)?;
         let result_formats = formats(&bind.result_column_format_codes)?;
-        let (portal, statement) = (named(&bind.portal_name), named(&bind.statement_name));
+        let (portal, statement) = (name_or_unnamed(&bind.portal_name), name_or_unnamed(&bind.statement_name));
         self.session.bind(portal, statement, &param_formats, bind.parameters, &result_formats).await?;
         // If Execute follows this Bind directly, do not take a snapshot yet. The client cannot tell the difference, and
         // Execute may not need one.
@@ -479,7 +479,7 @@ fn recover(session: &mut Session, panic: &(dyn Any + Send)) -> SqlError {
 }
 
 /// Returns a statement's or portal's name, which is empty for the unnamed one.
-fn named(name: &Option<String>) -> &str {
+fn name_or_unnamed(name: &Option<String>) -> &str {
     name.as_deref().unwrap_or_default()
 }
 

@@ -253,7 +253,7 @@ impl SqlListener {
         let sql_listener = self.clone();
         self.tasks.run("sql connection", async move {
             let mut thread = SessionThread::new(&ADMISSION);
-            if let Err(error) = thread.run(async move { sql_listener.talk(stream, permit).await }).await {
+            if let Err(error) = thread.run(async move { sql_listener.serve_connection(stream, permit).await }).await {
                 tracing::debug!(%error, "connection ended");
             }
         });
@@ -261,7 +261,7 @@ impl SqlListener {
 
     /// Serves one connection, with TLS if requested. The futures of its phases are boxed, so that only the current
     /// phase takes up memory.
-    async fn talk(&self, stream: TcpStream, permit: PreauthPermit) -> io::Result<()> {
+    async fn serve_connection(&self, stream: TcpStream, permit: PreauthPermit) -> io::Result<()> {
         rustix::net::sockopt::set_socket_keepalive(&stream, true)?;
         let deadline = Instant::now() + self.config.startup_deadline;
         // On a timeout, continue anyway, so that the startup code can tell the client why it is disconnected.

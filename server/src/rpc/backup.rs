@@ -95,7 +95,7 @@ impl Backup for Services {
         done(finished.inspect(|()| tracing::info!(backup = ts, "a restore has finished")))
     }
 
-    type RestoreDatabaseStream = super::call_streams::Answers<proto::wire::RestoreDatabaseResponse>;
+    type RestoreDatabaseStream = super::call_streams::ResponseStream<proto::wire::RestoreDatabaseResponse>;
 
     async fn restore_database(
         &self,

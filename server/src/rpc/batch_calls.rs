@@ -30,7 +30,7 @@ use proto::wire::{KvRequest, KvRequestBatch, KvResponse, KvResponseBatch, Region
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Status, transport::Channel};
 
-use super::{call_streams::Answers, client::call_error};
+use super::{call_streams::ResponseStream, client::call_error};
 
 /// The maximum size of a kv request that is batched with others, in bytes. A larger one gets its own gRPC stream.
 const SHORT_REQUEST_BYTES: usize = 16 << 10;
@@ -228,7 +228,7 @@ pub fn answer_batches<F>(
     tasks: &Tasks,
     mut batches: impl Stream<Item = Result<KvRequestBatch, Status>> + Send + Unpin + 'static,
     answer: impl Fn(KvRequest) -> F + Send + 'static,
-) -> Answers<KvResponseBatch>
+) -> ResponseStream<KvResponseBatch>
 where
     F: Future<Output = KvResponse> + Send + 'static,
 {
@@ -311,8 +311,8 @@ mod tests {
 
     #[tonic::async_trait]
     impl Kv for Echo {
-        type CallStream = Answers<KvResponse>;
-        type BatchCallStream = Answers<KvResponseBatch>;
+        type CallStream = ResponseStream<KvResponse>;
+        type BatchCallStream = ResponseStream<KvResponseBatch>;
 
         async fn call(&self, _: Request<Streaming<KvRequest>>) -> Result<Response<Self::CallStream>, Status> {
             Err(Status::unimplemented("batches only"))

@@ -24,7 +24,7 @@ const KEPT_MESSAGE_BYTES: usize = 64 << 10;
 /// The channel from which a newly opened gRPC stream takes the requests that it sends.
 pub type Requests<Q> = mpsc::UnboundedReceiver<Q>;
 /// The stream of responses that the server side of a call stream returns.
-pub type Answers<A> = BoxStream<'static, Result<A, Status>>;
+pub type ResponseStream<A> = BoxStream<'static, Result<A, Status>>;
 
 struct CallStream<Q, A> {
     requests: mpsc::UnboundedSender<Q>,
@@ -87,7 +87,11 @@ impl<Q: Message, A: Message> CallStreams<Q, A> {
 }
 
 /// Serves a gRPC stream of calls: passes each request to `answer`, and responds before reading the next request.
-pub fn answers<T, Q, A, F>(by: &Arc<T>, requests: Streaming<Q>, answer: fn(Arc<T>, Q) -> F) -> Response<Answers<A>>
+pub fn answers<T, Q, A, F>(
+    by: &Arc<T>,
+    requests: Streaming<Q>,
+    answer: fn(Arc<T>, Q) -> F,
+) -> Response<ResponseStream<A>>
 where
     T: Send + Sync + 'static,
     Q: Send + 'static,
@@ -133,8 +137,8 @@ mod tests {
 
     #[tonic::async_trait]
     impl Kv for ReportingService {
-        type CallStream = Answers<KvResponse>;
-        type BatchCallStream = Answers<KvResponseBatch>;
+        type CallStream = ResponseStream<KvResponse>;
+        type BatchCallStream = ResponseStream<KvResponseBatch>;
 
         async fn batch_call(
             &self,

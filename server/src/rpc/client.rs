@@ -76,7 +76,7 @@ pub(super) fn call_error(address: &str, status: &Status) -> CallError {
     if was_never_sent(status) { CallError::Unreachable(reason) } else { CallError::Lost(reason) }
 }
 
-pub(super) async fn within<T>(
+pub(super) async fn with_timeout<T>(
     address: &str,
     limit: Duration,
     call: impl Future<Output = Result<T, CallError>>,
@@ -90,7 +90,7 @@ async fn ended<T>(
     limit: Duration,
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, CallError> {
-    within(address, limit, async { call.await.map_err(|status| call_error(address, &status)) }).await
+    with_timeout(address, limit, async { call.await.map_err(|status| call_error(address, &status)) }).await
 }
 
 fn limit(header: &Option<RequestHeader>) -> Duration {
@@ -122,7 +122,7 @@ impl NodeRpc for GrpcRpc {
     async fn kv(&self, address: &str, mut request: KvRequest) -> Result<KvResponse, CallError> {
         crate::telemetry::inject(&mut request);
         if is_short(&request) {
-            return within(address, limit(&request.header), self.short_kv.call(address, request)).await;
+            return with_timeout(address, limit(&request.header), self.short_kv.call(address, request)).await;
         }
         let open = |sent| async move { self.kv_client(address)?.call(sent).await };
         Box::pin(ended(address, limit(&request.header), self.bulk_kv.call(address, request, open))).await

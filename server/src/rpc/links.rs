@@ -14,7 +14,7 @@ use proto::wire::{PingRequest, PingResponse};
 use tonic::{Code, Request, Response};
 
 use super::{
-    client::{call_error, within},
+    client::{call_error, with_timeout},
     services::{Answer, Services},
 };
 
@@ -49,7 +49,7 @@ impl LinkDriver for GrpcLinks {
                 Err(status) => Err(call_error(address, &status)),
             }
         };
-        within(address, PING_TIMEOUT, call).await
+        with_timeout(address, PING_TIMEOUT, call).await
     }
 
     fn set_relay(&self, address: &str, relay: Option<&str>) {

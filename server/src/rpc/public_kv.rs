@@ -104,7 +104,7 @@ fn patience(metadata: &MetadataMap) -> Result<Duration, Status> {
 
 /// Runs `call` with the timeout `patience`. If it is still running just before that time is up, it fails with
 /// DEADLINE_EXCEEDED.
-async fn within<T>(patience: Duration, call: impl Future<Output = Result<T, SpaceError>>) -> Result<T, Status> {
+async fn with_timeout<T>(patience: Duration, call: impl Future<Output = Result<T, SpaceError>>) -> Result<T, Status> {
     let ours = patience - BEFORE_THE_TRANSPORT.min(patience / 10);
     match select(std::pin::pin!(call), SystemClock.sleep(ours)).await {
         Either::Left((answer, _)) => answer.map_err(status),
@@ -167,12 +167,12 @@ impl PublicKv for Services {
                 return Err(Status::invalid_argument("which mode? NAMESPACE_MODE_STRONG or NAMESPACE_MODE_EVENTUAL"));
             }
         };
-        let created = within(patience, self.public_kv()?.create(&namespace.name, mode)).await?;
+        let created = with_timeout(patience, self.public_kv()?.create(&namespace.name, mode)).await?;
         Ok(Response::new(CreateNamespaceResponse { namespace: Some(to_wire(created)) }))
     }
 
     async fn list_namespaces(&self, request: Request<ListNamespacesRequest>) -> Answer<ListNamespacesResponse> {
-        let found = within(patience(request.metadata())?, self.public_kv()?.list()).await?;
+        let found = with_timeout(patience(request.metadata())?, self.public_kv()?.list()).await?;
         let mut namespaces = Vec::new();
         for namespace in found {
             let held_privileges = self.privileges(&request, &namespace.name)?;
@@ -185,7 +185,7 @@ impl PublicKv for Services {
         let patience = patience(request.metadata())?;
         self.authorize(&request, &request.get_ref().namespace, &[Select])?;
         let ReadRequest { namespace, keys } = request.into_inner();
-        let values = within(patience, self.public_kv()?.get(&namespace, &keys)).await?;
+        let values = with_timeout(patience, self.public_kv()?.get(&namespace, &keys)).await?;
         let found = keys.into_iter().zip(values).filter_map(|(key, value)| Some((key, value?)));
         Ok(Response::new(ReadResponse { pairs: pairs(found.collect()) }))
     }
@@ -195,7 +195,7 @@ impl PublicKv for Services {
         self.authorize(&request, &request.get_ref().namespace, &[Update])?;
         let WriteRequest { namespace, changes } = request.into_inner();
         let changes: Vec<_> = changes.into_iter().map(|c| (c.key, c.value)).collect();
-        within(patience, self.public_kv()?.write(&namespace, &changes)).await?;
+        with_timeout(patience, self.public_kv()?.write(&namespace, &changes)).await?;
         Ok(Response::new(WriteResponse {}))
     }
 
@@ -205,7 +205,7 @@ impl PublicKv for Services {
         let CompareAndSwapRequest { namespace, key, expected, value } = request.into_inner();
         let core = self.public_kv()?;
         let swap = core.compare_and_swap(&namespace, &key, expected.as_ref(), value.as_ref());
-        let swapped = within(patience, swap).await?;
+        let swapped = with_timeout(patience, swap).await?;
         let current = swapped.as_ref().err().cloned().flatten();
         Ok(Response::new(CompareAndSwapResponse { swapped: swapped.is_ok(), current }))
     }
@@ -215,7 +215,7 @@ impl PublicKv for Services {
         self.authorize(&request, &request.get_ref().namespace, &[Select])?;
         let ListRequest { namespace, start_key, end_key, limit, reverse, keys_only, token } = request.into_inner();
         let query = ScanQuery { start: start_key, end: end_key, limit: limit as usize, reverse, keys_only, token };
-        let page = within(patience, self.public_kv()?.scan(&namespace, &query)).await?;
+        let page = with_timeout(patience, self.public_kv()?.scan(&namespace, &query)).await?;
         Ok(Response::new(ListResponse { pairs: pairs(page.rows), token: page.token }))
     }
 }

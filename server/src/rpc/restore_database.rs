@@ -23,7 +23,7 @@ use proto::{
 use session::SqlNode;
 use tonic::{Status, Streaming};
 
-use super::{call_streams::Answers, services::sql_status};
+use super::{call_streams::ResponseStream, services::sql_status};
 
 type Responses = Sender<Result<RestoreDatabaseResponse, Status>>;
 
@@ -84,7 +84,7 @@ pub(super) fn start(
     sql_node: &Arc<SqlNode>,
     tasks: &Tasks,
     requests: Streaming<RestoreDatabaseRequest>,
-) -> Answers<RestoreDatabaseResponse> {
+) -> ResponseStream<RestoreDatabaseResponse> {
     let (mut responses, receiver) = channel(0);
     let (sql_node, backup) = (Arc::clone(sql_node), RemoteBackup { requests, responses: responses.clone() });
     tasks.run("restore of a database", async move {

@@ -37,7 +37,7 @@ use tracing::Instrument;
 
 use super::{
     batch_calls::answer_batches,
-    call_streams::{Answers, answers},
+    call_streams::{ResponseStream, answers},
     snapshots,
 };
 use crate::pgwire::SqlListener;
@@ -70,8 +70,8 @@ fn serve_kv(node: &Node, request: KvRequest) -> impl Future<Output = KvResponse>
 
 #[async_trait]
 impl Kv for Services {
-    type CallStream = Answers<KvResponse>;
-    type BatchCallStream = Answers<KvResponseBatch>;
+    type CallStream = ResponseStream<KvResponse>;
+    type BatchCallStream = ResponseStream<KvResponseBatch>;
 
     async fn call(&self, requests: Request<Streaming<KvRequest>>) -> Answer<Self::CallStream> {
         Ok(answers(&Arc::new(self.clone()), requests.into_inner(), |services, request| {
@@ -101,8 +101,8 @@ impl Kv for Services {
 
 #[async_trait]
 impl Pd for Services {
-    type CallStream = Answers<PdResponse>;
-    type HeartbeatStream = Answers<HeartbeatResponse>;
+    type CallStream = ResponseStream<PdResponse>;
+    type HeartbeatStream = ResponseStream<HeartbeatResponse>;
 
     async fn call(&self, requests: Request<Streaming<PdRequest>>) -> Answer<Self::CallStream> {
         Ok(answers(&self.node, requests.into_inner(), |node, request| async move { node.pd(request).await }))

@@ -32,7 +32,7 @@ use proto::{version::Feature, wire::StoreIdentity};
 use raftstore::{
     BootError,
     damage::{Damage, DamageSlot, Severity},
-    engine::{EngineError, Integrity, ledger::SyncLedger, rocks::RocksEngine},
+    engine::{DamageDetection, EngineError, ledger::SyncLedger, rocks::RocksEngine},
     log::FileLog,
 };
 use tokio::sync::watch;
@@ -90,7 +90,7 @@ impl Storage {
         if let Ok(reason) = std::env::var(KNOWN_DAMAGE) {
             damage.report(Severity::BadChecksum, &reason);
         }
-        let integrity = Integrity { ledger: Some(ledger.clone()), damage: damage.clone() };
+        let integrity = DamageDetection { ledger: Some(ledger.clone()), damage: damage.clone() };
         let open = || {
             let engine =
                 Arc::new(RocksEngine::open_checked(&data_dir.state(), settings.memory.rocks(), integrity.clone())?);

@@ -213,7 +213,7 @@ impl SchemaFence {
             return None;
         }
         let held_modes = self.state.lock().held(table);
-        modes.exclude_any(held_modes).then(|| self.shown(table, held_modes, false))
+        modes.exclude_any(held_modes).then(|| self.table_use(table, held_modes, false))
     }
     /// Returns the table locks that the transaction holds or is waiting for.
     pub fn uses(&self) -> Vec<TableUse> {
@@ -221,11 +221,11 @@ impl SchemaFence {
         let mut tables: Vec<u32> = state.uses.iter().map(|(table, _)| *table).collect();
         tables.sort_unstable();
         tables.dedup();
-        let held_uses = tables.into_iter().map(|table| self.shown(table, state.held(table), false));
-        let awaited_use = state.wanted.map(|(table, mode)| self.shown(table, Modes::of([mode]), true));
+        let held_uses = tables.into_iter().map(|table| self.table_use(table, state.held(table), false));
+        let awaited_use = state.wanted.map(|(table, mode)| self.table_use(table, Modes::of([mode]), true));
         held_uses.chain(awaited_use).collect()
     }
-    fn shown(&self, table: u32, modes: Modes, waits: bool) -> TableUse {
+    fn table_use(&self, table: u32, modes: Modes, waits: bool) -> TableUse {
         let transaction = self.transaction.load(Ordering::Relaxed);
         TableUse { table, modes: modes.bits().into(), pid: self.session.pid, transaction, waits }
     }

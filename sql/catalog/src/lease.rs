@@ -65,7 +65,7 @@ struct ExpiredLeases {
 /// converts a lease's end from PD's clock to the local clock, erring on the early side.
 #[derive(Clone, Copy)]
 struct PdTime {
-    asked: kv::Instant,
+    requested_at: kv::Instant,
     now: Timestamp,
 }
 
@@ -283,7 +283,7 @@ impl LeasedCatalog {
     pub async fn keep(&self) {
         let mut time = None;
         loop {
-            match self.follow(time.take()).await {
+            match self.renew_and_load(time.take()).await {
                 Ok(recent) => time = recent,
                 Err(error) => {
                     tracing::debug!(gateway = self.gateway, %error, "the catalog lease was not renewed");
@@ -295,12 +295,12 @@ impl LeasedCatalog {
 
     /// Renews the catalog lease, and loads a new catalog version if one was published. After such a load, returns a
     /// recent PD timestamp, which the next call can take as `time` to save a request to PD.
-    async fn follow(&self, time: Option<PdTime>) -> SqlResult<Option<PdTime>> {
+    async fn renew_and_load(&self, time: Option<PdTime>) -> SqlResult<Option<PdTime>> {
         let (acknowledged, requested_at) = (self.current_version(), self.clock.now());
         let lease = self.renew(acknowledged, RENEW_WAIT, time).await?;
         match lease.change {
             Some(change) => {
-                let time = PdTime { asked: requested_at, now: Timestamp(change.at) };
+                let time = PdTime { requested_at, now: Timestamp(change.at) };
                 self.advance(&Update::of_entry(&change.entry)?, time.now).await;
                 Ok(Some(time))
             }
@@ -310,16 +310,17 @@ impl LeasedCatalog {
     }
 
     async fn time(&self) -> SqlResult<PdTime> {
-        Ok(PdTime { asked: self.clock.now(), now: self.pd.timestamp().await? })
+        Ok(PdTime { requested_at: self.clock.now(), now: self.pd.timestamp().await? })
     }
 
     /// Tells the placement driver (PD) that this node uses catalog version `acknowledged`, and takes a new lease. If
     /// `time` is recent, it is used instead of requesting a new timestamp.
     async fn renew(&self, acknowledged: u64, wait: Duration, time: Option<PdTime>) -> SqlResult<CatalogLeaseResponse> {
-        let PdTime { asked, now } = match time.filter(|time| self.clock.now().since(time.asked) < RECENT) {
-            Some(time) => time,
-            None => self.time().await?,
-        };
+        let PdTime { requested_at: asked, now } =
+            match time.filter(|time| self.clock.now().since(time.requested_at) < RECENT) {
+                Some(time) => time,
+                None => self.time().await?,
+            };
         let granted = self.pd.catalog_lease(self.gateway, acknowledged, wait).await?;
         let (old, end) = (**self.lease.load(), Timestamp(granted.expires_at));
         if self.clock.now() >= old.local_end {
@@ -344,7 +345,7 @@ impl LeasedCatalog {
     async fn refresh(&self) -> SqlResult<PdTime> {
         let (requested_at, txn) = (self.clock.now(), self.client.begin().await?);
         self.advance(&Update::read(&txn, self.current_version()).await?, txn.start_ts()).await;
-        Ok(PdTime { asked: requested_at, now: txn.start_ts() })
+        Ok(PdTime { requested_at, now: txn.start_ts() })
     }
 
     /// Installs a catalog update that was committed before `at`. When this function returns, no transaction on this

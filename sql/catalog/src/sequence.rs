@@ -115,7 +115,7 @@ impl SequenceDescriptor {
     /// 2200H if a sequence without CYCLE has reached its limit.
     pub fn advance(&self, value: Value, count: u64) -> SqlResult<(Block, Value)> {
         let Options { increment, min, max, .. } = self.options;
-        let first = if value.called { self.behind(value.last)? } else { value.last };
+        let first = if value.called { self.value_after(value.last)? } else { value.last };
         let room =
             if increment > 0 { i128::from(max) - i128::from(first) } else { i128::from(first) - i128::from(min) };
         let fits = room / i128::from(increment.unsigned_abs()) + 1;
@@ -124,7 +124,7 @@ impl SequenceDescriptor {
         Ok((block, Value { last: block.at(count - 1), called: true }))
     }
 
-    fn behind(&self, last: i64) -> SqlResult<i64> {
+    fn value_after(&self, last: i64) -> SqlResult<i64> {
         let Options { increment, min, max, cycle, .. } = self.options;
         if let Some(next) = last.checked_add(increment).filter(|next| (min..=max).contains(next)) {
             return Ok(next);

@@ -51,12 +51,12 @@ pub fn scans_much(node: &LogicalPlan) -> bool {
 pub struct Estimate {
     /// The estimated number of rows.
     pub rows: f64,
-    origins: HashMap<Column, Origin>,
+    origins: HashMap<Column, SourceColumnStatistics>,
 }
 
 /// The statistics of the table column that a plan column comes from, before any filter.
 #[derive(Clone, Copy, Debug)]
-struct Origin {
+struct SourceColumnStatistics {
     distinct: f64,
     table_rows: f64,
 }
@@ -170,7 +170,7 @@ impl Estimate {
                 None if table.key == [at] => table_rows,
                 None => UNKNOWN_DISTINCT.min(table_rows),
             };
-            Some((column, Origin { distinct, table_rows }))
+            Some((column, SourceColumnStatistics { distinct, table_rows }))
         };
         let all = Estimate {
             rows: table_rows,
@@ -221,11 +221,11 @@ impl Estimate {
     }
 
     /// Returns the statistics of the column that `expr` reads. An expression without statistics counts as unique.
-    fn origin(&self, expr: &Expr) -> Origin {
+    fn origin(&self, expr: &Expr) -> SourceColumnStatistics {
         only_column(expr)
             .and_then(|column| self.origins.get(column))
             .copied()
-            .unwrap_or(Origin { distinct: self.rows, table_rows: self.rows })
+            .unwrap_or(SourceColumnStatistics { distinct: self.rows, table_rows: self.rows })
     }
 
     fn with_rows(self, rows: impl FnOnce(f64) -> f64) -> Estimate {

@@ -24,7 +24,7 @@ pub fn of(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
         Ddl::CreateTable(create) => locks.create_table(create),
         Ddl::CreateIndex(create) => {
             let mode = if create.concurrently { Mode::ShareUpdateExclusive } else { Mode::Share };
-            locks.named(&create.table, mode);
+            locks.lock_by_name(&create.table, mode);
         }
         Ddl::Truncate(truncate) => {
             truncate.tables.iter().for_each(|target| locks.truncate(target, truncate.cascade));
@@ -36,7 +36,7 @@ pub fn of(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
         }
         Ddl::AlterTable(alter) => locks.alter(alter),
         Ddl::AlterSequence(alter) => locks.named_sequence(&alter.name, Mode::ShareRowExclusive),
-        Ddl::RebuildKeys(name) => _ = locks.named(name, Mode::AccessExclusive),
+        Ddl::RebuildKeys(name) => _ = locks.lock_by_name(name, Mode::AccessExclusive),
         Ddl::CreateSequence(_) => {}
     }
     locks.found
@@ -107,13 +107,13 @@ impl<'a> Locks<'a> {
     }
 
     /// Locks a table and its partitions.
-    fn whole(&mut self, table: u32, mode: Mode) {
+    fn lock_with_partitions(&mut self, table: u32, mode: Mode) {
         self.catalog.with_partitions(table).iter().for_each(|member| self.add(member.id, mode));
     }
 
-    fn named(&mut self, name: &RelationName, mode: Mode) -> Option<&'a Table> {
+    fn lock_by_name(&mut self, name: &RelationName, mode: Mode) -> Option<&'a Table> {
         let table = self.catalog.relation(name).ok()?;
-        self.whole(table.id, mode);
+        self.lock_with_partitions(table.id, mode);
         Some(table)
     }
 
@@ -140,7 +140,7 @@ impl<'a> Locks<'a> {
     /// foreign keys of `table` reference.
     fn around_parent(&mut self, table: &TableDescriptor) {
         self.defaults(table);
-        table.foreign_keys.iter().for_each(|key| self.whole(key.parent, Mode::ShareRowExclusive));
+        table.foreign_keys.iter().for_each(|key| self.lock_with_partitions(key.parent, Mode::ShareRowExclusive));
     }
 
     /// Locks the default partition of `table`, including any subpartitions.
@@ -148,11 +148,11 @@ impl<'a> Locks<'a> {
         let children = table.family.children.iter().filter_map(|id| self.catalog.by_id(*id));
         children
             .filter(|child| partition::is_default(child))
-            .for_each(|default| self.below(default.id, Mode::AccessExclusive));
+            .for_each(|default| self.lock_with_descendants(default.id, Mode::AccessExclusive));
     }
 
     /// Locks a table and all its descendants.
-    fn below(&mut self, table: u32, mode: Mode) {
+    fn lock_with_descendants(&mut self, table: u32, mode: Mode) {
         self.catalog.descendants(table).iter().for_each(|member| self.add(member.id, mode));
     }
 
@@ -170,7 +170,7 @@ impl<'a> Locks<'a> {
     /// Locks the tables that new foreign keys reference.
     fn referenced(&mut self, constraints: &[Constraint]) {
         for key in constraints.iter().filter_map(Constraint::foreign_key) {
-            self.named(&key.parent, Mode::ShareRowExclusive);
+            self.lock_by_name(&key.parent, Mode::ShareRowExclusive);
         }
     }
 
@@ -195,12 +195,15 @@ impl<'a> Locks<'a> {
                 }
                 Entity::Constraint(table, name) => {
                     let keys = table.foreign_keys.iter().filter(|key| key.name == name);
-                    keys.for_each(|key| self.whole(key.parent, Mode::AccessExclusive));
+                    keys.for_each(|key| self.lock_with_partitions(key.parent, Mode::AccessExclusive));
                 }
                 Entity::Sequence(sequence) => self.sequence(sequence, Mode::AccessExclusive),
                 Entity::Object(view) if view.kind == ObjectKind::View => self.add(view.id, Mode::AccessExclusive),
                 Entity::Object(object) if matches!(object.kind, ObjectKind::Trigger | ObjectKind::Rule) => {
-                    object.rule_of.into_iter().for_each(|table| self.whole(table, Mode::ShareRowExclusive));
+                    object
+                        .rule_of
+                        .into_iter()
+                        .for_each(|table| self.lock_with_partitions(table, Mode::ShareRowExclusive));
                 }
                 _ => {}
             }
@@ -244,7 +247,7 @@ impl<'a> Locks<'a> {
         let mode = |action| alter_mode(action, table.name != alter.name.name);
         alter.actions.iter().filter_map(mode).max().into_iter().for_each(|mode| self.add(table.id, mode));
         let of_children = alter.actions.iter().filter(|action| action.recurses()).filter_map(mode).max();
-        of_children.into_iter().for_each(|mode| self.below(table.id, mode));
+        of_children.into_iter().for_each(|mode| self.lock_with_descendants(table.id, mode));
         let reshapes =
             |action: &AlterAction| matches!(action, AlterAction::AddColumn { .. } | AlterAction::DropColumn { .. });
         if alter.actions.iter().any(reshapes) {
@@ -260,7 +263,7 @@ impl<'a> Locks<'a> {
             match action {
                 AlterAction::ValidateConstraint(name) => {
                     let key = table.foreign_keys.iter().find(|key| key.name == *name);
-                    key.into_iter().for_each(|key| self.whole(key.parent, Mode::RowShare));
+                    key.into_iter().for_each(|key| self.lock_with_partitions(key.parent, Mode::RowShare));
                 }
                 AlterAction::DropConstraint { .. } | AlterAction::DropColumn { .. } => {
                     alter::dropped_by(table, action).iter().for_each(|request| self.dropped(request))
@@ -286,18 +289,18 @@ impl<'a> Locks<'a> {
                 }
                 AlterAction::Attach(partition, _) => {
                     self.around_parent(table);
-                    self.named(partition, Mode::AccessExclusive);
+                    self.lock_by_name(partition, Mode::AccessExclusive);
                     let referrers = self.catalog.upwards(table.id).flat_map(|above| &above.family.referrers);
                     Vec::from_iter(referrers.copied())
                         .into_iter()
                         .for_each(|child| self.add(child, Mode::ShareRowExclusive));
                 }
                 AlterAction::Detach { partition, mode: DetachMode::Concurrently } => {
-                    self.named(partition, Mode::ShareUpdateExclusive);
+                    self.lock_by_name(partition, Mode::ShareUpdateExclusive);
                     table.family.referrers.iter().for_each(|child| self.add(*child, Mode::Share));
                 }
                 AlterAction::Detach { partition, mode: DetachMode::Finalize } => {
-                    self.named(partition, Mode::AccessExclusive);
+                    self.lock_by_name(partition, Mode::AccessExclusive);
                     self.defaults(table);
                 }
                 AlterAction::Inherit(parent) if let Ok(parent) = self.catalog.relation(parent) => {
@@ -305,7 +308,7 @@ impl<'a> Locks<'a> {
                 }
                 _ if let Some(other) = action.relative().and_then(|name| self.catalog.relation(name).ok()) => {
                     self.parent(table);
-                    self.below(other.id, Mode::AccessExclusive);
+                    self.lock_with_descendants(other.id, Mode::AccessExclusive);
                 }
                 _ => {}
             }

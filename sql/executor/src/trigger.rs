@@ -33,7 +33,7 @@ pub type TriggerRows = [Option<Vec<Value>>; 2];
 pub struct TriggerQueue {
     pub(crate) events: EventQueue,
     /// The triggers that have queued events, indexed by [`TriggerEvent::slot`].
-    slots: Vec<Slot>,
+    slots: Vec<QueuedTrigger>,
     /// Maps a trigger to its index in `slots`. The key is (trigger id, relation, operation, index in `rounds`).
     slot_numbers: BTreeMap<(u32, u32, i16, Option<usize>), u32>,
     rounds: Vec<StatementTriggerScope>,
@@ -43,7 +43,7 @@ pub struct TriggerQueue {
 }
 
 /// A trigger that has events in the queue.
-struct Slot {
+struct QueuedTrigger {
     trigger: Trigger,
     round: Option<usize>,
     /// The number of the trigger's events still queued. A statement trigger fires only for its last event.
@@ -89,7 +89,7 @@ impl TriggerQueue {
         let relation = trigger.relation();
         let round = self.open_rounds.get(&(relation, operation as i16)).copied();
         let slot = *self.slot_numbers.entry((trigger.id(), relation, operation as i16, round)).or_insert_with(|| {
-            self.slots.push(Slot { trigger: trigger.clone(), round, queued: 0 });
+            self.slots.push(QueuedTrigger { trigger: trigger.clone(), round, queued: 0 });
             self.slots.len() as u32 - 1
         });
         self.slots[slot as usize].queued += 1;
@@ -114,7 +114,7 @@ impl TriggerQueue {
         let EventKind::Trigger(TriggerEvent { slot, old, new, .. }) = event.kind else {
             return Err(SqlError::internal("a constraint's event was fired as a trigger"));
         };
-        let Slot { trigger, round, queued } = &mut self.slots[slot as usize];
+        let QueuedTrigger { trigger, round, queued } = &mut self.slots[slot as usize];
         *queued -= 1;
         if trigger.timing() == Timing::AfterStatement && *queued > 0 {
             return Ok(());

@@ -509,7 +509,7 @@ impl kv::GatewayService for Gateway {
                 GatewayResponse { jobs, ..GatewayResponse::default() }
             }
             Some(Body::Poke(_)) => {
-                self.channels.poke();
+                self.channels.wake_delivery();
                 GatewayResponse::default()
             }
             None => GatewayResponse::default(),

@@ -104,7 +104,7 @@ pub enum Change {
 #[derive(Debug, Default)]
 pub struct PendingNotifications {
     notifications: Vec<(String, String)>,
-    known: BTreeSet<(String, String)>,
+    distinct: BTreeSet<(String, String)>,
     changes: Vec<Change>,
 }
 
@@ -128,7 +128,7 @@ impl PendingNotifications {
             () => {}
         }
         let notification = (channel.to_owned(), payload.to_owned());
-        if self.known.insert(notification.clone()) {
+        if self.distinct.insert(notification.clone()) {
             self.notifications.push(notification);
         }
         Ok(())
@@ -152,7 +152,7 @@ impl PendingNotifications {
     /// Discards the actions queued after `place`.
     pub fn roll_back_to(&mut self, place: NotificationSavepoint) {
         for notification in self.notifications.split_off(place.0.min(self.notifications.len())) {
-            self.known.remove(&notification);
+            self.distinct.remove(&notification);
         }
         self.changes.truncate(place.1);
     }

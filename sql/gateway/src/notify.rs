@@ -68,7 +68,7 @@ pub struct Channels {
     state: Mutex<State>,
     poked: Notify,
     /// The number of the last delivered notification; `None` while no session listens.
-    seen: watch::Sender<Option<u64>>,
+    last_delivered: watch::Sender<Option<u64>>,
 }
 
 #[derive(Default)]
@@ -81,7 +81,7 @@ impl Channels {
     /// Creates the registry, without listeners.
     pub(crate) fn new(config: GatewayConfig) -> Arc<Self> {
         let (seen, poked) = (watch::Sender::new(None), Notify::new());
-        Arc::new(Channels { config, state: Mutex::default(), poked, seen })
+        Arc::new(Channels { config, state: Mutex::default(), poked, last_delivered: seen })
     }
 
     /// Applies a committed transaction's LISTENs and UNLISTENs. Every notification committed after a LISTEN is
@@ -104,10 +104,10 @@ impl Channels {
         listener.1.insert(channel);
         // Start the delivery task if none is running. The `state` lock is still held, so a running task cannot decide
         // to stop in the meantime.
-        if self.seen.borrow().is_none() {
-            self.seen.send_replace(Some(newest));
+        if self.last_delivered.borrow().is_none() {
+            self.last_delivered.send_replace(Some(newest));
             let this = Arc::clone(self);
-            self.config.spawn.spawn(async move { this.follow().await }.boxed());
+            self.config.spawn.spawn(async move { this.deliver_while_listened().await }.boxed());
         }
         Ok(())
     }
@@ -135,7 +135,7 @@ impl Channels {
     /// Wakes all gateways after a local session has committed the notifications `first` to `last`. Waits briefly for
     /// local delivery, so that local listeners get them before the COMMIT is answered.
     pub async fn sent(self: &Arc<Self>, first: u64, last: u64) {
-        self.poke();
+        self.wake_delivery();
         let client = self.config.client.clone();
         let poke = async move {
             if let Err(error) = client.poke_listeners().await {
@@ -145,14 +145,14 @@ impl Channels {
         self.config.spawn.spawn(poke.boxed());
         self.forget_later(first, last);
         if !self.state.lock().listeners.is_empty() {
-            let mut seen = self.seen.subscribe();
+            let mut seen = self.last_delivered.subscribe();
             let delivered = seen.wait_for(|seen| seen.is_none_or(|seen| seen >= last)).map(|_| ());
             select(std::pin::pin!(delivered), self.config.clock.sleep(OWN_PATIENCE)).await;
         }
     }
 
     /// Wakes the delivery task, because there may be new notifications.
-    pub(crate) fn poke(&self) {
+    pub(crate) fn wake_delivery(&self) {
         self.poked.notify_one();
     }
 
@@ -174,23 +174,23 @@ impl Channels {
     }
 
     /// Delivers new notifications as long as any session listens.
-    async fn follow(&self) {
+    async fn deliver_while_listened(&self) {
         loop {
             select(std::pin::pin!(self.poked.notified()), self.config.clock.sleep(ASK_EVERY)).await;
             let position = {
                 let state = self.state.lock();
                 if state.listeners.is_empty() {
-                    self.seen.send_replace(None);
+                    self.last_delivered.send_replace(None);
                     return;
                 }
-                self.seen.borrow().unwrap_or_default()
+                self.last_delivered.borrow().unwrap_or_default()
             };
-            match self.news(position).await {
+            match self.notifications_after(position).await {
                 Ok(None) => {}
                 Ok(Some(news)) => {
                     let last = position + news.len() as u64;
                     self.hand_out(&news);
-                    self.seen.send_replace(Some(last));
+                    self.last_delivered.send_replace(Some(last));
                 }
                 Err(error) if error.sqlstate == SqlState::OUT_OF_MEMORY => self.lose(&error),
                 Err(error) => tracing::warn!(%error, "notifications were not read; they are asked for again"),
@@ -200,7 +200,7 @@ impl Channels {
 
     /// Returns all notifications after `position`, or `None` if there are none. Fails with 53200 if some are already
     /// deleted.
-    async fn news(&self, position: u64) -> SqlResult<Option<Vec<Notification>>> {
+    async fn notifications_after(&self, position: u64) -> SqlResult<Option<Vec<Notification>>> {
         let client = &self.config.client;
         if number(client.get_latest(&newest_key()).await?)? == position {
             return Ok(None);

@@ -156,7 +156,7 @@ impl Pools {
 /// A session's sequence state.
 pub struct Sequences {
     pools: Arc<Pools>,
-    seen: Mutex<SessionValues>,
+    session_values: Mutex<SessionValues>,
     /// Whether the running statement is in a read-only transaction.
     read_only: AtomicBool,
     lock_owner: Mutex<Option<LockOwner>>,
@@ -209,7 +209,7 @@ impl Sequences {
     pub fn new(pools: Arc<Pools>) -> Self {
         Sequences {
             pools,
-            seen: Mutex::default(),
+            session_values: Mutex::default(),
             read_only: AtomicBool::default(),
             lock_owner: Mutex::default(),
             lock_timeout: Mutex::default(),
@@ -272,14 +272,17 @@ impl Sequences {
     }
 
     async fn draw(&self, sequence: &Sequence, count: usize) -> SqlResult<Vec<i64>> {
-        let ahead =
-            self.seen.lock().ahead_of(sequence).map(|ahead| Vec::from_iter(ahead.drain(..count.min(ahead.len()))));
+        let ahead = self
+            .session_values
+            .lock()
+            .ahead_of(sequence)
+            .map(|ahead| Vec::from_iter(ahead.drain(..count.min(ahead.len()))));
         let mut values = ahead.unwrap_or_default();
         if values.len() < count {
             values.extend(Box::pin(self.pools.take(sequence, count - values.len())).await?);
         }
         if let Some(last) = values.last() {
-            let mut seen = self.seen.lock();
+            let mut seen = self.session_values.lock();
             seen.current.values.insert(sequence.id, *last);
             seen.current.last = Some(sequence.id);
         }
@@ -292,10 +295,12 @@ impl Sequences {
         self.check_writable(sequence, "nextval()")?;
         let sequence = &self.lock(sequence, Mode::RowExclusive).await?;
         let is_plain = sequence.options.cache == 1 && !sequence.options.cycle;
-        if is_plain && calls >= AHEAD.start && self.seen.lock().ahead_of(sequence).is_none_or(|ahead| ahead.is_empty())
+        if is_plain
+            && calls >= AHEAD.start
+            && self.session_values.lock().ahead_of(sequence).is_none_or(|ahead| ahead.is_empty())
         {
             let block = Box::pin(store::reserve(&self.pools.client, sequence, calls.min(AHEAD.end))).await?;
-            self.seen.lock().ahead.insert(sequence.id, (Arc::clone(sequence), block.values().collect()));
+            self.session_values.lock().ahead.insert(sequence.id, (Arc::clone(sequence), block.values().collect()));
         }
         self.draw(sequence, 1).await?.pop().ok_or_else(|| SqlError::internal("nothing was drawn"))
     }
@@ -303,7 +308,7 @@ impl Sequences {
     /// Gives back the sequence values that the statement has reserved but not used. If that fails or is cancelled, the
     /// sequence just has a gap.
     pub fn give_back(&self) -> impl Future<Output = ()> {
-        let ahead = std::mem::take(&mut self.seen.lock().ahead);
+        let ahead = std::mem::take(&mut self.session_values.lock().ahead);
         async move {
             for (sequence, values) in ahead.into_values() {
                 let used = values.front().and_then(|next| next.checked_sub(sequence.options.increment));
@@ -328,12 +333,12 @@ impl Sequences {
 
     /// Discards the sequence values that an interrupted statement reserved in advance. Called when a statement begins.
     pub fn forget_ahead(&self) {
-        self.seen.lock().ahead.clear();
+        self.session_values.lock().ahead.clear();
     }
 
     /// Implements `currval`. Fails with 55000 if the session has not called `nextval` on this sequence yet.
     pub fn current(&self, sequence: &Sequence) -> SqlResult<i64> {
-        self.seen.lock().current.values.get(&sequence.id).copied().ok_or_else(|| {
+        self.session_values.lock().current.values.get(&sequence.id).copied().ok_or_else(|| {
             not_yet(format!("currval of sequence \"{}\" is not yet defined in this session", sequence.name))
         })
     }
@@ -341,7 +346,7 @@ impl Sequences {
     /// Returns the sequence whose current value `lastval` gives. Fails with 55000 if the session has not called
     /// `nextval` yet, or if the sequence of its last call has been dropped.
     pub fn last(&self, catalog: &CatalogSnapshot) -> SqlResult<Sequence> {
-        let last = self.seen.lock().current.last.and_then(|id| catalog.sequence(id)).cloned();
+        let last = self.session_values.lock().current.last.and_then(|id| catalog.sequence(id)).cloned();
         last.ok_or_else(|| not_yet("lastval is not yet defined in this session".to_owned()))
     }
 
@@ -350,27 +355,27 @@ impl Sequences {
         self.check_writable(sequence, "setval()")?;
         let sequence = &self.lock(sequence, Mode::RowExclusive).await?;
         sequence.check(value)?;
-        self.seen.lock().ahead.remove(&sequence.id);
+        self.session_values.lock().ahead.remove(&sequence.id);
         self.pools.set(sequence, value, called).await?;
         if called {
-            self.seen.lock().current.values.insert(sequence.id, value);
+            self.session_values.lock().current.values.insert(sequence.id, value);
         }
         Ok(value)
     }
 
     /// Returns what `currval` and `lastval` give now.
     pub fn current_values(&self) -> CurrentValues {
-        self.seen.lock().current.clone()
+        self.session_values.lock().current.clone()
     }
 
     /// Makes `currval` and `lastval` give `values` again. The sequences themselves do not go back.
     pub fn restore(&self, values: &CurrentValues) {
-        self.seen.lock().current = values.clone();
+        self.session_values.lock().current = values.clone();
     }
 
     /// Clears the session's sequence state, for DISCARD SEQUENCES.
     pub fn forget(&self) {
-        *self.seen.lock() = SessionValues::default();
+        *self.session_values.lock() = SessionValues::default();
     }
 }
 

@@ -32,15 +32,15 @@ type Writer = (u32, u64);
 #[derive(Debug, Default)]
 struct Writers {
     /// The writing transactions that have not ended yet, by gateway id. Gateways that have not answered are absent.
-    there: BTreeMap<u64, BTreeSet<Writer>>,
+    open_by_gateway: BTreeMap<u64, BTreeSet<Writer>>,
 }
 
 impl Writers {
     /// Records the transactions that currently write the table on a gateway. Only those in the gateway's first answer
     /// are waited for; later ones are ignored.
     fn answered(&mut self, gateway: u64, now: BTreeSet<Writer>) {
-        let Some(there) = self.there.get_mut(&gateway) else {
-            self.there.insert(gateway, now);
+        let Some(there) = self.open_by_gateway.get_mut(&gateway) else {
+            self.open_by_gateway.insert(gateway, now);
             return;
         };
         // A transaction that was first reported without a start timestamp (0) may have one by now, so match it by its
@@ -53,12 +53,12 @@ impl Writers {
 
     /// Returns whether the wait is over: every gateway in `live` has answered, and all writers it reported have ended.
     fn ended(&self, live: &[u64]) -> bool {
-        live.iter().all(|gateway| self.there.get(gateway).is_some_and(BTreeSet::is_empty))
+        live.iter().all(|gateway| self.open_by_gateway.get(gateway).is_some_and(BTreeSet::is_empty))
     }
 
     /// Returns the start timestamps of the transactions still being waited for, omitting those that have none yet.
     fn transactions(&self) -> Vec<Timestamp> {
-        let all = self.there.values().flatten();
+        let all = self.open_by_gateway.values().flatten();
         all.filter(|(_, transaction)| *transaction != 0).map(|(_, transaction)| Timestamp(*transaction)).collect()
     }
 }

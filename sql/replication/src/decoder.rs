@@ -42,7 +42,7 @@ pub async fn closed_timestamp(client: &Client, clock: &dyn Clock) -> SqlResult<T
 pub struct Decoder {
     source: ChangeSource,
     /// The positions of the commits that are sent.
-    wanted: std::ops::Range<Lsn>,
+    lsn_range: std::ops::Range<Lsn>,
     cursor: FeedCursor,
     /// The step that is being decoded, and whether it reaches the present.
     step: Option<(Step, bool)>,
@@ -74,7 +74,7 @@ impl Decoder {
         Ok(Decoder {
             encoder: Encoder::new(options, settings, cursor.version.catalog.clone()),
             source,
-            wanted: start..NO_END,
+            lsn_range: start..NO_END,
             cursor,
             step: None,
             positions: PositionCounter::default(),
@@ -86,7 +86,7 @@ impl Decoder {
 
     /// Leaves out the commits at or after `end`. Call it before [`Decoder::next`].
     pub fn stop_at(&mut self, end: Lsn) {
-        self.wanted.end = end;
+        self.lsn_range.end = end;
     }
 
     /// Returns true if the last batch has reached the present, or the position given to [`Decoder::stop_at`].
@@ -105,9 +105,9 @@ impl Decoder {
         let (mut step, reaches_present) = match self.step.take() {
             Some(step) => step,
             None => {
-                let delay_ms = if self.wanted.end == NO_END { STREAM_DELAY_MS } else { 0 };
+                let delay_ms = if self.lsn_range.end == NO_END { STREAM_DELAY_MS } else { 0 };
                 let present = end_before(self.source.client.timestamp().await?.physical_ms().saturating_sub(delay_ms));
-                let until = present.min(self.wanted.end.last_ts_before()).max(self.cursor.since);
+                let until = present.min(self.lsn_range.end.last_ts_before()).max(self.cursor.since);
                 let step = Step::read(&self.source, &self.cursor, until, self.encoder.publications()).await?;
                 let reaches_present = step.until == until;
                 (step, reaches_present)
@@ -137,7 +137,7 @@ impl Decoder {
                 }
                 let positions = self.positions.assign(commit.commit_ts, remaining)?;
                 self.encoder.begin(commit, positions);
-                let is_wanted = self.wanted.contains(&positions.commit);
+                let is_wanted = self.lsn_range.contains(&positions.commit);
                 none.insert(TransactionState { assembler: Assembler::default(), is_wanted, has_own_catalog: false })
             }
         };
@@ -169,7 +169,7 @@ impl Decoder {
         }
         self.is_caught_up = reaches_present;
         let mut batch = self.encoder.take();
-        batch.push(Output::Position(Lsn::at(self.cursor.since).min(self.wanted.end)));
+        batch.push(Output::Position(Lsn::at(self.cursor.since).min(self.lsn_range.end)));
         batch
     }
 }

@@ -103,7 +103,7 @@ pub(crate) struct Step {
     latest: (Timestamp, CatalogSnapshot),
     /// By storage id, the transactions that wrote a table while it was published, and have committed afterwards.
     late_commits: BTreeMap<u32, BTreeSet<CommitId>>,
-    volume: Volume,
+    volume: StepVolume,
 }
 
 impl Step {
@@ -299,13 +299,13 @@ fn published_intervals(
 
 /// The changes that a step has collected since it was last shortened.
 #[derive(Default)]
-struct Volume {
+struct StepVolume {
     bytes: usize,
     changes: u128,
     sum_of_ms: u128,
 }
 
-impl Volume {
+impl StepVolume {
     /// Counts a change. After each [`SHORTENING_BYTES`], returns the mean commit time in Unix milliseconds.
     fn add(&mut self, change: &kv::Change) -> Option<u64> {
         let values = [&change.value, &change.old_value].into_iter().flatten().map(|value| value.len());

@@ -62,7 +62,7 @@ pub(crate) struct Destination {
     /// The generated columns, with their positions.
     pub generated: Vec<(usize, Expression)>,
     /// How to find the row of an update or a delete, or why that is not possible.
-    pub locator: SqlResult<Locator>,
+    pub locator: SqlResult<RowLookup>,
     /// The row triggers that fire on a replica, if there are any.
     pub triggers: Option<RowTriggers>,
 }
@@ -74,7 +74,7 @@ pub(crate) struct RowTriggers {
 }
 
 /// How the local row of a remote row is found.
-pub(crate) struct Locator {
+pub(crate) struct RowLookup {
     pub access: Access,
     /// The positions of the local columns that identify the row.
     pub columns: Vec<usize>,
@@ -207,7 +207,7 @@ impl Destination {
         let target = Target::of(table);
         Ok(Destination {
             layout: named.columns.iter().map(|column| table.place_of(&column.name).ok()).collect(),
-            locator: Locator::new(&target, remote, &positions),
+            locator: RowLookup::new(&target, remote, &positions),
             triggers: names.map(|names| RowTriggers::new(names, table, &positions)).transpose()?.flatten(),
             target,
             positions,
@@ -230,10 +230,10 @@ impl Destination {
         row
     }
 
-    /// Returns the bytes by which the table's [`Locator`] finds a row: a key, or the values in binary form. `None` if
+    /// Returns the bytes by which the table's [`RowLookup`] finds a row: a key, or the values in binary form. `None` if
     /// the row has a NULL in that key.
     pub fn identity(&self, row: &[Datum], settings: &FormatSettings) -> SqlResult<Option<Bytes>> {
-        let Locator { access, columns } = self.locator.as_ref().map_err(Clone::clone)?;
+        let RowLookup { access, columns } = self.locator.as_ref().map_err(Clone::clone)?;
         match *access {
             Access::PrimaryKey | Access::Index(_) if columns.iter().any(|at| row[*at].is_null()) => Ok(None),
             Access::PrimaryKey => self.target.codec.key(row).map(Some),
@@ -256,7 +256,7 @@ impl Destination {
     }
 }
 
-impl Locator {
+impl RowLookup {
     /// Chooses how to find rows. The table's replica identity comes first, then its primary key, if the publisher
     /// sends their old values. `positions` has the position of each remote column.
     fn new(target: &Target, remote: &RemoteRelation, positions: &[usize]) -> SqlResult<Self> {
@@ -272,10 +272,10 @@ impl Locator {
                 None if table.primary_key.is_some() && *columns == table.key => Access::PrimaryKey,
                 None => Access::Scan,
             };
-            return Ok(Locator { access, columns: columns.clone() });
+            return Ok(RowLookup { access, columns: columns.clone() });
         }
         match (remote.has_full_identity, keys.is_empty()) {
-            (true, _) => Ok(Locator { access: Access::Scan, columns: sent }),
+            (true, _) => Ok(RowLookup { access: Access::Scan, columns: sent }),
             (false, true) => Err(unfit(format!(
                 "logical replication target relation \"{schema}.{name}\" has neither REPLICA IDENTITY index nor PRIMARY \
                  KEY and published relation does not have REPLICA IDENTITY FULL"

@@ -154,11 +154,11 @@ impl Worker {
         interruptible(&self.cancel, publisher.start_stream(&slot, start, &self.parameters.publications)).await?;
         self.activity.sender_pid = sender_pid;
         self.report(|_| {}).await?;
-        self.follow(&mut publisher, Stream::new(start), retry_at).await
+        self.apply_stream(&mut publisher, Stream::new(start), retry_at).await
     }
 
     /// Applies the stream until `retry_at`, the time to try a failed copy again.
-    async fn follow(
+    async fn apply_stream(
         &mut self,
         publisher: &mut Publisher,
         mut stream: Stream,

@@ -107,10 +107,8 @@ pub fn parse(sql: &str) -> SqlResult<CopyStatement> {
 /// Adds the position of a COPY option in `sql` to its error, if PostgreSQL reports a position for that error.
 fn placed(error: SqlError, option: &RawCopyOption, sql: &str) -> SqlError {
     let has_place = ["conflicting", "option \"", "argument to option", "COPY format"];
-    let before = option
-        .at
-        .and_then(|at| sql.get(..at))
-        .filter(|_| has_place.iter().any(|value| error.message.starts_with(value)));
+    let before =
+        option.at.and_then(|at| sql.get(..at)).filter(|_| has_place.iter().any(|said| error.message.starts_with(said)));
     match before.and_then(|before| u32::try_from(before.chars().count() + 1).ok()) {
         Some(at) => error.with_position(at),
         None => error,
@@ -154,8 +152,8 @@ impl RawCopyOptions {
     fn layout(self, from: bool) -> SqlResult<Layout> {
         let kind = self.kind.unwrap_or(Kind::Text);
         let (binary, csv) = (kind == Kind::Binary, kind == Kind::Csv);
-        for (value, name) in [(&self.delimiter, "DELIMITER"), (&self.null, "NULL")] {
-            if binary && value.is_some() {
+        for (said, name) in [(&self.delimiter, "DELIMITER"), (&self.null, "NULL")] {
+            if binary && said.is_some() {
                 return Err(SqlError::syntax(format!("cannot specify {name} in BINARY mode")));
             }
         }
@@ -216,8 +214,8 @@ impl RawCopyOptions {
 }
 
 fn quotes(quote: Option<String>, escape: Option<String>, csv: bool, delimiter: u8) -> SqlResult<(u8, u8)> {
-    for (value, name) in [(&quote, "quote"), (&escape, "escape")] {
-        if !csv && value.is_some() {
+    for (said, name) in [(&quote, "quote"), (&escape, "escape")] {
+        if !csv && said.is_some() {
             return Err(refused(format!("COPY {name} available only in CSV mode")));
         }
     }
@@ -229,8 +227,8 @@ fn quotes(quote: Option<String>, escape: Option<String>, csv: bool, delimiter: u
     Ok((quote, escape))
 }
 
-fn one_byte(value: &str, name: &str) -> SqlResult<u8> {
-    match value.as_bytes() {
+fn one_byte(said: &str, name: &str) -> SqlResult<u8> {
+    match said.as_bytes() {
         [one] => Ok(*one),
         _ => Err(refused(format!("COPY {name} must be a single one-byte character"))),
     }

@@ -64,7 +64,7 @@ type Body = fn(&FunctionCatalog, &[Datum]) -> SqlResult<Datum>;
 const FUNCTIONS: &[(&str, Body)] = &[
     (pg::partition_tree::PARENT, |names, a| {
         let Some((table, oid)) = names.tree_member(&a[0]) else { return Ok(Datum::Null) };
-        Ok(Datum::Oid(names.above(table, oid).filter(|_| !names.0.is_detach_pending(table.id)).unwrap_or(0)))
+        Ok(Datum::Oid(names.parent_oid(table, oid).filter(|_| !names.0.is_detach_pending(table.id)).unwrap_or(0)))
     }),
     (pg::partition_tree::CHILD, |names, a| {
         let member = names.tree_member(&a[0]).filter(|(table, _)| table.family.partitioned_by.is_some());
@@ -75,7 +75,7 @@ const FUNCTIONS: &[(&str, Body)] = &[
             .iter()
             .filter(|id| !names.0.omits_partition(**id))
             .filter_map(|id| names.0.by_id(*id));
-        let mut below = children.filter_map(|child| names.below(child, oid));
+        let mut below = children.filter_map(|child| names.child_oid(child, oid));
         Ok(Datum::Oid(number(&a[1]).and_then(|at| below.nth(at as usize)).unwrap_or(0)))
     }),
     ("col_description", |names, a| names.comment(&a[0], a[1].as_i64().unwrap_or(0), None)),
@@ -488,7 +488,7 @@ impl FunctionCatalog {
     fn tree_member(&self, datum: &Datum) -> Option<(&TableDescriptor, u32)> {
         let (table, oid) = (self.holder(datum)?, number(datum)?);
         let is_relation = oid == oids::of(table.id) || oids::indexes(table).any(|(index, _)| index == oid);
-        let is_member = table.family.partitioned_by.is_some() || self.above(table, oid).is_some();
+        let is_member = table.family.partitioned_by.is_some() || self.parent_oid(table, oid).is_some();
         (is_relation && is_member).then_some((table, oid))
     }
 
@@ -500,16 +500,16 @@ impl FunctionCatalog {
             .chain(partition_members(&self.0, table).into_iter().map(|member| [member.own.oid, member.above.oid]))
     }
 
-    fn above(&self, partition: &TableDescriptor, oid: u32) -> Option<u32> {
+    fn parent_oid(&self, partition: &TableDescriptor, oid: u32) -> Option<u32> {
         self.pairs(partition).find(|[pair, _]| *pair == oid).map(|[_, above]| above)
     }
 
-    fn below(&self, partition: &TableDescriptor, oid: u32) -> Option<u32> {
+    fn child_oid(&self, partition: &TableDescriptor, oid: u32) -> Option<u32> {
         self.pairs(partition).find(|[_, above]| *above == oid).map(|[pair, _]| pair)
     }
 
     /// Returns an analyser catalog that contains the object with this oid.
-    fn about(&self, oid: u32) -> SqlResult<Arc<pg::AnalyzerCatalog>> {
+    fn catalog_containing(&self, oid: u32) -> SqlResult<Arc<pg::AnalyzerCatalog>> {
         match pg::oids::object_of(oid).and_then(|id| self.0.object(id)) {
             Some(object) => analyzer_catalog::about(object.id, &self.0),
             None => Ok(Arc::new(pg::AnalyzerCatalog::new())),
@@ -521,16 +521,22 @@ impl FunctionCatalog {
     fn inquire(&self, function: u32, subject: &Datum, arguments: &[Datum]) -> SqlResult<Datum> {
         let value = |datum: &Datum| values::value(datum, datum.pg_type().plain());
         let arguments = arguments.iter().map(value).collect::<SqlResult<Vec<_>>>()?;
-        Ok(match self.about(number(subject).unwrap_or(0))?.inquire(function, &arguments, &self.schemas())? {
-            Value::Text(text) => Datum::text(text),
-            _ => Datum::Null,
-        })
+        Ok(
+            match self.catalog_containing(number(subject).unwrap_or(0))?.inquire(
+                function,
+                &arguments,
+                &self.schemas(),
+            )? {
+                Value::Text(text) => Datum::text(text),
+                _ => Datum::Null,
+            },
+        )
     }
 
     /// Calls `pg_get_statisticsobjdef` or one of its kin, given by its oid.
     fn statistics(&self, function: u32, object: &Datum) -> SqlResult<Datum> {
         let oid = number(object).unwrap_or(0);
-        Ok(match self.about(oid)?.shown_statistics(function, oid, &self.schemas())? {
+        Ok(match self.catalog_containing(oid)?.shown_statistics(function, oid, &self.schemas())? {
             texts @ Value::Array(_) => {
                 values::datum(texts, PgType::from_oid(pg::oid::TEXT_ARRAY).unwrap_or(PgType::Unknown).plain())?
             }
@@ -564,7 +570,7 @@ impl FunctionCatalog {
     /// Implements `pg_get_expr` for an [`expression_of`] placeholder. Returns the argument defaults of the function
     /// `oid`, or the condition of the CHECK constraint `oid`.
     fn stored_expression(&self, oid: u32, pretty: bool) -> SqlResult<Datum> {
-        if let Some(defaults) = self.about(oid)?.shown_argument_defaults(oid, &self.schemas())? {
+        if let Some(defaults) = self.catalog_containing(oid)?.shown_argument_defaults(oid, &self.schemas())? {
             return Ok(Datum::text(defaults));
         }
         let definition = self.constraint(&[Datum::Oid(oid), Datum::Bool(pretty)])?;

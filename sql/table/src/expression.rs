@@ -79,7 +79,7 @@ pub struct Expression {
     names: Arc<AnalyzerCatalog>,
     /// The columns that the expression reads, by ascending position.
     reads: Vec<(usize, ColumnType)>,
-    gives: ColumnType,
+    result_type: ColumnType,
     /// The order of the values, unless it is that of their bytes.
     collator: Option<Collator>,
     has_collation_conflict: bool,
@@ -159,7 +159,7 @@ impl Expression {
             scalar: Scalar::new(expr),
             names: Arc::clone(statement.names()),
             reads: reads.into_iter().collect(),
-            gives,
+            result_type: gives,
             collator: statement.collation(0).and_then(|collation| collation.collator),
             has_collation_conflict: statement.has_collation_conflict(0),
             body_path: callable.body_path(),
@@ -191,9 +191,11 @@ impl Expression {
     /// Compiles a CHECK condition over a table's rows. Fails with 42804 if it is not boolean.
     pub fn check(text: &str, table: &TableDescriptor) -> SqlResult<Self> {
         let expression = Self::computed(text, table)?;
-        if expression.gives.pg_type != PgType::Bool {
-            let message =
-                format!("argument of CHECK must be type boolean, not type {}", expression.gives.pg_type.sql_name());
+        if expression.result_type.pg_type != PgType::Bool {
+            let message = format!(
+                "argument of CHECK must be type boolean, not type {}",
+                expression.result_type.pg_type.sql_name()
+            );
             return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
         }
         Ok(expression)
@@ -216,7 +218,7 @@ impl Expression {
 
     /// Returns the expression's result type.
     pub fn gives(&self) -> ColumnType {
-        self.gives
+        self.result_type
     }
 
     /// Returns the collator of the expression's values. `None` if they are not texts, or are in byte order.
@@ -282,7 +284,9 @@ impl Expression {
 
     /// Returns the column's position if the expression is a plain column reference.
     pub fn as_column(&self) -> Option<usize> {
-        eval::as_column(self.scalar.expr()).map(|column| column.index()).filter(|at| self.reads == [(*at, self.gives)])
+        eval::as_column(self.scalar.expr())
+            .map(|column| column.index())
+            .filter(|at| self.reads == [(*at, self.result_type)])
     }
 
     /// Evaluates the expression for a row, whose values are in the descriptor's column order.
@@ -299,7 +303,7 @@ impl Expression {
             true => self.compute(&registers, &DEFAULT_FACTS, &NoHost)?,
             false => evaluator.evaluate(self, &registers)?,
         };
-        values::datum(value, self.gives)
+        values::datum(value, self.result_type)
     }
 
     fn compute(&self, registers: &[Value], session_snapshot: &SessionSnapshot, host: &dyn Host) -> SqlResult<Value> {

@@ -117,10 +117,10 @@ async fn has_keys(txn: &Txn, range: KeyRange) -> Result<bool, kv::Error> {
 
 /// A row's key and value, re-encoded for the table's current descriptor so that old and new rows can be compared. A
 /// hidden row id is replaced by an empty key, because a table rewrite assigns new row ids.
-type Content = (Bytes, Bytes);
+type ComparableRow = (Bytes, Bytes);
 
 /// A table before or after a rewrite, as one side of the comparison of its rows.
-struct Side<'a> {
+struct ComparedTable<'a> {
     txn: &'a Txn,
     /// The descriptor with which to decode the stored rows. For the table before the rewrite, this is its old
     /// descriptor, updated to the current columns.
@@ -128,11 +128,11 @@ struct Side<'a> {
     table: &'a TableDescriptor,
 }
 
-impl Side<'_> {
+impl ComparedTable<'_> {
     /// Scans this version of the table, and calls `visit` for each row. The arguments are the row's stored key, the row
     /// re-encoded for the current descriptor, and the hash of the re-encoded row.
-    async fn scan(&self, mut visit: impl FnMut(&[u8], Content, u64) -> SqlResult<()>) -> SqlResult<()> {
-        let Side { txn, stored, table } = *self;
+    async fn scan(&self, mut visit: impl FnMut(&[u8], ComparableRow, u64) -> SqlResult<()>) -> SqlResult<()> {
+        let ComparedTable { txn, stored, table } = *self;
         let (from, to) = (TableCodec::new(stored), TableCodec::new(table));
         let sources =
             Vec::from_iter(table.columns.iter().map(|new| stored.columns.iter().position(|old| old.id == new.id)));
@@ -182,7 +182,8 @@ fn with_columns_of(old: &TableDescriptor, table: &TableDescriptor) -> SqlResult<
 /// `table` are the descriptors from before and after the rewrite.
 async fn compare(txn: &Txn, old: &TableDescriptor, table: &TableDescriptor) -> SqlResult<OldSnapshot> {
     let (now, stored) = (txn.client().begin().await?, with_columns_of(old, table)?);
-    let (before, after) = (Side { txn, stored: &stored, table }, Side { txn: &now, stored: table, table });
+    let (before, after) =
+        (ComparedTable { txn, stored: &stored, table }, ComparedTable { txn: &now, stored: table, table });
     txn.track_substituted(&table.rows())?;
     let mut sums = vec![0_u64; BUCKETS];
     for (side, sign) in [(&before, 1), (&after, u64::MAX)] {
@@ -193,10 +194,10 @@ async fn compare(txn: &Txn, old: &TableDescriptor, table: &TableDescriptor) -> S
         };
         side.scan(add).await?;
     }
-    let (mut unmatched, mut newer_keys, mut bytes) = (BTreeMap::<Content, usize>::new(), BTreeSet::new(), 0);
+    let (mut unmatched, mut newer_keys, mut bytes) = (BTreeMap::<ComparableRow, usize>::new(), BTreeSet::new(), 0);
     if sums.iter().any(|sum| *sum != 0) {
         for (side, is_old) in [(&before, true), (&after, false)] {
-            let pair_off = |key: &[u8], content: Content, hash: u64| {
+            let pair_off = |key: &[u8], content: ComparableRow, hash: u64| {
                 if sums[hash as usize % BUCKETS] == 0 {
                     return Ok(());
                 }

@@ -305,7 +305,7 @@ impl Committer {
             Phase::Validating { .. } => self.validating(event, &mut effects),
             Phase::Timestamp => self.timestamp(event, &mut effects),
             Phase::Committing { .. } => self.committing(event, &mut effects),
-            Phase::Asking { .. } => self.asking(event, &mut effects),
+            Phase::Asking { .. } => self.on_timestamp_event(event, &mut effects),
             Phase::Done => {}
         }
         effects
@@ -470,7 +470,7 @@ impl Committer {
         }
     }
 
-    fn asking(&mut self, event: Event, effects: &mut Vec<Effect>) {
+    fn on_timestamp_event(&mut self, event: Event, effects: &mut Vec<Effect>) {
         let Phase::Asking { otherwise, commit_ts, asked } = &mut self.phase else { return };
         match event {
             Event::Outcome(Some(ts)) => {

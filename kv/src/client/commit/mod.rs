@@ -628,7 +628,7 @@ impl Job {
             let (route, head) = self.head(&run, deadline).await?;
             let body = self.commit_body(&head, commit_ts);
             let attempt = self.job.client.attempt(&route, body, backoff.patience(), deadline).await;
-            let Some(reply) = self.job.client.settle(attempt, &mut backoff, deadline).await? else { continue };
+            let Some(reply) = self.job.client.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
             if let Some(refusal) = commit_refusal(reply)? {
                 return Err(unexpected(refusal));
             }

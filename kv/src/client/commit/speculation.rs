@@ -77,7 +77,7 @@ impl Txn {
     ///
     /// Returns `None` if the caller has to lock the row at the leader instead.
     pub async fn get_speculative(&self, key: &Bytes) -> Option<Bytes> {
-        let client = self.asking();
+        let client = self.read_client();
         let route = client.inner.regions.read().locate(key).filter(|route| route.known_leader)?;
         if client.inner.hot_rows.contains(key, client.inner.clock.now()) {
             return None;

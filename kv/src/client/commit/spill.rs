@@ -103,7 +103,7 @@ type InFlightSpill = (Arc<SpillBatch>, Arc<SpilledLocksGuard>);
 struct SpilledLocksGuard {
     client: Client,
     start_ts: Timestamp,
-    begun: raftstore::Instant,
+    started_at: raftstore::Instant,
     /// The total number of keys that the transaction has spilled to the stores.
     writes: AtomicUsize,
     primary: Bytes,
@@ -111,7 +111,7 @@ struct SpilledLocksGuard {
     /// remember the single keys, so it commits or rolls back its locks by these ranges.
     extents: Mutex<BTreeMap<Bytes, (Bytes, Bytes)>>,
     /// Whether the primary lock has been written.
-    stands: AtomicBool,
+    is_primary_written: AtomicBool,
     /// Whether another transaction has removed the primary lock.
     lost: AtomicBool,
     settled: AtomicBool,
@@ -136,11 +136,11 @@ impl SpillReadView {
 impl SpillState {
     /// Looks `key` up in the batch of writes that is being sent to the stores. Ignores writes after `generation`.
     pub(crate) fn own(&self, key: &[u8], generation: u64) -> BufferLookup {
-        self.leaving().map_or(BufferLookup::Unknown, |buffer| buffer.own(key, generation))
+        self.batch_in_flight().map_or(BufferLookup::Unknown, |buffer| buffer.own(key, generation))
     }
 
     /// Returns the batch of writes that is being sent to the stores, if there is one.
-    pub(crate) fn leaving(&self) -> Option<&Buffer> {
+    pub(crate) fn batch_in_flight(&self) -> Option<&Buffer> {
         self.leaving.as_ref().map(|part| &part.buffer)
     }
 
@@ -414,11 +414,11 @@ impl SpillState {
         let hold = Arc::new(SpilledLocksGuard {
             client: client.clone(),
             start_ts,
-            begun: txn.inner.begun,
+            started_at: txn.inner.begun,
             writes: AtomicUsize::new(0),
             primary: primary.clone(),
             extents: Mutex::default(),
-            stands: AtomicBool::new(false),
+            is_primary_written: AtomicBool::new(false),
             lost: AtomicBool::new(false),
             settled: AtomicBool::new(false),
         });
@@ -471,7 +471,7 @@ impl SpilledLocksGuard {
         let all: Vec<BoxFuture<'_, Result<(), Error>>> =
             cut(&part.mutations).into_iter().map(|group| self.prewrite(part, group).boxed()).collect();
         stream::iter(all).buffer_unordered(MAX_PARALLEL_FULL).try_collect::<()>().await?;
-        self.stands.store(true, Ordering::SeqCst);
+        self.is_primary_written.store(true, Ordering::SeqCst);
         if part.guarded.is_empty() {
             return Ok(());
         }
@@ -490,7 +490,7 @@ impl SpilledLocksGuard {
                 mutations: mutations[..inside].to_vec(),
                 primary: self.primary.clone(),
                 start_ts: self.start_ts.0,
-                ttl_ms: client.inner.clock.now().since(self.begun).as_millis() as u64 + self.ttl_ms(),
+                ttl_ms: client.inner.clock.now().since(self.started_at).as_millis() as u64 + self.ttl_ms(),
                 spill: part.number,
                 marks: part.marks.clone(),
                 accepts_partial: true,
@@ -502,7 +502,7 @@ impl SpilledLocksGuard {
             if inside >= MANY_KEYS {
                 deadline = client.renewed(deadline, &attempt, &backoff);
             }
-            let Some(reply) = client.settle(attempt, &mut backoff, deadline).await? else { continue };
+            let Some(reply) = client.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
             let Some(kv_response::Body::Prewrite(response)) = reply.response.body else {
                 return Err(wrong_answer("prewrite"));
             };
@@ -585,7 +585,7 @@ impl SpilledLocksGuard {
 
     /// Extends the TTL of the primary lock. If another transaction has removed that lock, records this in `self.lost`.
     async fn heartbeat(&self) {
-        let (client, stood) = (&self.client, self.stands.load(Ordering::SeqCst));
+        let (client, stood) = (&self.client, self.is_primary_written.load(Ordering::SeqCst));
         let Ok(now) = client.timestamp().await else { return };
         let age_ms = now.physical_ms().saturating_sub(self.start_ts.physical_ms());
         let request = || {
@@ -634,11 +634,11 @@ impl Drop for SpilledLocksGuard {
         let rest = SpilledLocksGuard {
             client: self.client.clone(),
             start_ts: self.start_ts,
-            begun: self.begun,
+            started_at: self.started_at,
             writes: AtomicUsize::new(0),
             primary: self.primary.clone(),
             extents: Mutex::new(std::mem::take(&mut self.extents.lock())),
-            stands: AtomicBool::new(false),
+            is_primary_written: AtomicBool::new(false),
             lost: AtomicBool::new(true),
             settled: AtomicBool::new(true),
         };

@@ -16,7 +16,7 @@ pub(crate) struct HeldRows {
     rows: HashMap<Bytes, HeldRow>,
     /// The keys of `rows`, by the sequence number of their first request.
     order: BTreeMap<usize, Bytes>,
-    asked: usize,
+    requested_count: usize,
     /// The lock upgrades that a rollback to a savepoint may have to undo. Maps a row and its previous lock mode to the
     /// sequence number of the last request that upgraded it.
     upgrades: BTreeMap<(Bytes, RowLockMode), usize>,
@@ -68,13 +68,13 @@ impl HeldRows {
                 Some(row) => {
                     row.store = store;
                     if row.seen.is_some() && mode > row.mode {
-                        self.upgrades.insert((key.clone(), row.mode), self.asked);
-                        self.asked += 1;
+                        self.upgrades.insert((key.clone(), row.mode), self.requested_count);
+                        self.requested_count += 1;
                     }
                 }
                 None => {
-                    let at = self.asked;
-                    self.asked += 1;
+                    let at = self.requested_count;
+                    self.requested_count += 1;
                     self.rows.insert(key.clone(), HeldRow { mode, seen: None, place: None, store, at });
                     self.order.insert(at, key.clone());
                 }
@@ -141,7 +141,7 @@ impl HeldRows {
     /// Returns the number of lock requests so far. Pass it to [`HeldRows::take_since`] to get the locks requested after
     /// this point.
     pub(crate) fn count(&self) -> usize {
-        self.asked
+        self.requested_count
     }
 
     /// Removes the row locks that were requested since `place`, an earlier result of `count`. Returns their keys
@@ -237,7 +237,8 @@ impl HeldRows {
     /// Returns a new synthetic key (an anchor) whose lock will replace many shared row locks, and records that lock as
     /// requested. `first` is the first of those rows. `owner` goes into the key to make it unique.
     pub(crate) fn ask_anchor(&mut self, first: &Bytes, owner: Timestamp) -> Bytes {
-        let anchor = Bytes::from([first, &[0][..], &owner.0.to_be_bytes(), &self.asked.to_be_bytes()].concat());
+        let anchor =
+            Bytes::from([first, &[0][..], &owner.0.to_be_bytes(), &self.requested_count.to_be_bytes()].concat());
         if let Some(&HeldRow { mode, store, .. }) = self.rows.get(first) {
             self.ask(std::slice::from_ref(&anchor), mode, store);
         }

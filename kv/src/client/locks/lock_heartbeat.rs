@@ -81,7 +81,7 @@ impl Client {
                     transactions: owners.to_vec(),
                     ..RowLocksRequest::default()
                 };
-                self.tell(store, request);
+                self.send_in_background(store, request);
             }
         }
         true

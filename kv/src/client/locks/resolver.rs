@@ -228,7 +228,7 @@ impl Client {
             let here = keys.partition_point(|key| route.region.range.contains(key));
             let request = CheckSecondariesRequest { start_ts: start_ts.0, keys: keys[..here].to_vec() };
             let attempt = self.attempt(&route, Body::CheckSecondaries(request), backoff.patience(), deadline).await;
-            let Some(reply) = self.settle(attempt, &mut backoff, deadline).await? else { continue };
+            let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
             let Some(kv_response::Body::CheckSecondaries(check)) = reply.response.body else {
                 return Err(wrong_answer("check of secondaries"));
             };

@@ -177,7 +177,7 @@ impl Txn {
                 keys: vec![key.clone()],
                 transactions: others.iter().map(|other| other.0).collect(),
                 label: label.slice(..label.len().min(MAX_LABEL_BYTES)),
-                twin: self.twin().0,
+                twin: self.paired_start_ts().0,
                 ..RowLocksRequest::default()
             };
             let request = KvRequest { header: Some(header), body: Some(Body::RowLocks(request)) };
@@ -379,14 +379,14 @@ impl Txn {
         lock: &RowLock,
         waits: &mut LockWaitState,
     ) -> Result<Vec<LockedRow>, Error> {
-        let client = self.asking();
+        let client = self.read_client();
         let route = client.locate(&keys[0], waits.deadline).await?;
         let inside = keys.partition_point(|key| route.region.range.contains(key)).clamp(1, MAX_KEYS);
         let keys = &keys[..inside];
         self.state()?.locks.ask(keys, lock.mode, route.store);
         let body = Body::LockRows(self.request(keys, lock, waits.snapshot_ts)?);
         let attempt = client.attempt(&route, body, waits.backoff.patience(), waits.deadline).await;
-        let Some(reply) = client.settle(attempt, &mut waits.backoff, waits.deadline).await? else {
+        let Some(reply) = client.finish_attempt(attempt, &mut waits.backoff, waits.deadline).await? else {
             return Ok(Vec::new());
         };
         let Some(kv_response::Body::LockRows(response)) = reply.response.body else {
@@ -429,7 +429,7 @@ impl Txn {
             ttl_ms: self.inner.lock_ttl().as_millis() as u64,
             label: lock.label.slice(..lock.label.len().min(MAX_LABEL_BYTES)),
             spilled: self.may_have_spilled(keys),
-            twin: self.twin().0,
+            twin: self.paired_start_ts().0,
             held: held_keys,
             downgrades,
             snapshot_ts,
@@ -523,13 +523,13 @@ impl LockWaitState {
 impl Client {
     /// Releases row locks in the background.
     pub(crate) fn release_rows(&self, start_ts: Timestamp, rows: impl IntoIterator<Item = (StoreId, Vec<Bytes>)>) {
-        releases(start_ts, rows).for_each(|(store, request)| self.tell(store, request));
+        releases(start_ts, rows).for_each(|(store, request)| self.send_in_background(store, request));
     }
 
     /// Releases row locks, and waits for the stores.
     pub(crate) async fn rows_released(&self, start_ts: Timestamp, rows: BTreeMap<StoreId, Vec<Bytes>>) {
         let requests: Vec<_> = releases(start_ts, rows).collect();
-        join_all(requests.into_iter().map(|(store, request)| self.told(store, request))).await;
+        join_all(requests.into_iter().map(|(store, request)| self.send_and_wait(store, request))).await;
     }
 
     /// Releases some row locks and downgrades others, and waits for the stores. The requests are sent even if the
@@ -564,7 +564,7 @@ impl Client {
         }
         let (client, (done, finished)) = (self.clone(), oneshot::channel());
         let tell = async move {
-            join_all(requests.into_iter().map(|(store, request)| client.told(store, request))).await;
+            join_all(requests.into_iter().map(|(store, request)| client.send_and_wait(store, request))).await;
             let _ = done.send(());
         };
         self.inner.spawn.spawn(tell.boxed());
@@ -572,12 +572,12 @@ impl Client {
     }
 
     /// Sends a row lock request to a store in the background. If it is lost, the locks expire with their TTL.
-    pub(crate) fn tell(&self, store: StoreId, request: RowLocksRequest) {
+    pub(crate) fn send_in_background(&self, store: StoreId, request: RowLocksRequest) {
         let client = self.clone();
-        self.inner.spawn.spawn(async move { client.told(store, request).await }.boxed());
+        self.inner.spawn.spawn(async move { client.send_and_wait(store, request).await }.boxed());
     }
 
-    async fn told(&self, store: StoreId, request: RowLocksRequest) {
+    async fn send_and_wait(&self, store: StoreId, request: RowLocksRequest) {
         let header = RequestHeader { deadline_ms: 1_000, ..RequestHeader::default() };
         let request = KvRequest { header: Some(header), body: Some(Body::RowLocks(request)) };
         if let Err(error) = self.inner.rpc.call(store, request).await {
@@ -633,7 +633,7 @@ impl Client {
                 ..RowLocksRequest::default()
             });
             let attempt = self.attempt(&route, body, backoff.patience(), deadline).await;
-            let Some(reply) = self.settle(attempt, &mut backoff, deadline).await? else { continue };
+            let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
             match reply.response.body {
                 Some(kv_response::Body::RowLocks(answer)) if answer.held => rest = others,
                 Some(kv_response::Body::RowLocks(_)) => return Err(Error::Conflict { key: first.key.clone() }),

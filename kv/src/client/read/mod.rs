@@ -95,7 +95,7 @@ impl Client {
                 None => {
                     let (request, patience) = (Body::Get(request), backoff.patience());
                     let attempt = self.attempt_from(&route, from, request, patience, deadline).await;
-                    let Some(reply) = self.settle(attempt, &mut backoff, deadline).await? else { continue };
+                    let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
                     reply
                 }
             };

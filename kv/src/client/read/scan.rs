@@ -62,7 +62,7 @@ pub struct Scan {
     snapshot: Snapshot,
     from: ReadSource,
     options: ScanOptions,
-    own: Vec<(Bytes, BufferLookup)>,
+    own_writes: Vec<(Bytes, BufferLookup)>,
     /// The transaction, if it is serializable. The scanned ranges are added to its read set, for validation at commit.
     reader: Option<Arc<txn::Inner>>,
     spills: SpillReadView,
@@ -99,7 +99,7 @@ impl Scan {
             snapshot,
             from,
             options,
-            own: own_writes,
+            own_writes,
             reader,
             spills,
             rest,
@@ -120,7 +120,7 @@ impl Scan {
     #[must_use]
     pub fn nearest(self, search: NearestSearch) -> Self {
         // Each buffered write may replace an entry that the store returns.
-        let count = search.count.saturating_add(u32::try_from(self.own.len()).unwrap_or(u32::MAX));
+        let count = search.count.saturating_add(u32::try_from(self.own_writes.len()).unwrap_or(u32::MAX));
         Scan { nearest: Some(Box::new(NearestSearch { count, ..search })), ..self }
     }
 
@@ -133,7 +133,7 @@ impl Scan {
 
     /// Returns the next page of results, or `None` at the end of the scan.
     pub async fn next_page(&mut self) -> Result<Option<Page>, Error> {
-        if self.options.pushdown.is_some() && !self.own.is_empty() {
+        if self.options.pushdown.is_some() && !self.own_writes.is_empty() {
             return Err(Error::Corrupt("a scan over the transaction's own writes can't be pushed down".into()));
         }
         if self.left == Some(0) {
@@ -174,7 +174,7 @@ impl Scan {
 
     fn request(&self, range: KeyRange, read_ts: Timestamp) -> ScanRequest {
         // Ask for one extra row per buffered write, because each of them may delete a row that the store returns.
-        let limit = self.left.map_or(0, |left| left + self.own.len() as u64);
+        let limit = self.left.map_or(0, |left| left + self.own_writes.len() as u64);
         ScanRequest {
             range: Some((&range).into()),
             read_ts: read_ts.0,
@@ -215,7 +215,7 @@ impl Scan {
             return Page { rows: Vec::new(), chunk, row_count: response.rows };
         }
         let mut stored: Vec<(Bytes, Bytes)> = response.pairs.into_iter().map(|p| (p.key, p.value)).collect();
-        if !self.own.is_empty() {
+        if !self.own_writes.is_empty() {
             stored = self.merge(&covered, stored);
         }
         if let Some(left) = self.left {
@@ -226,9 +226,9 @@ impl Scan {
 
     fn merge(&self, covered: &KeyRange, stored: Vec<(Bytes, Bytes)>) -> Vec<(Bytes, Bytes)> {
         let reverse = self.options.reverse;
-        let from = self.own.partition_point(|(key, _)| *key < covered.start);
-        let to = self.own.partition_point(|(key, _)| covered.end.is_empty() || *key < covered.end);
-        let mut own_writes: Vec<&(Bytes, BufferLookup)> = self.own[from..to.max(from)].iter().collect();
+        let from = self.own_writes.partition_point(|(key, _)| *key < covered.start);
+        let to = self.own_writes.partition_point(|(key, _)| covered.end.is_empty() || *key < covered.end);
+        let mut own_writes: Vec<&(Bytes, BufferLookup)> = self.own_writes[from..to.max(from)].iter().collect();
         if reverse {
             own_writes.reverse();
         }

@@ -86,7 +86,7 @@ impl Txn {
         let parts_left = |state: &State| state.spilled.as_ref().map_or(0, SpillState::parts_left);
         loop {
             let before = parts_left(&self.inner.state.lock());
-            let mut pages = self.asking().read_spans(spans, options, at).await?;
+            let mut pages = self.read_client().read_spans(spans, options, at).await?;
             let mut state = self.inner.state.lock();
             // Read again if buffered writes were moved to the stores during the read. They may have arrived too late
             // for it, and are no longer in the buffer either.
@@ -128,7 +128,7 @@ impl Txn {
         page: &mut SpanPage,
     ) -> Result<(), Error> {
         let Some(covered) = page.covered(span, options.reverse) else { return Ok(()) };
-        match state.spilled.as_ref().and_then(SpillState::leaving) {
+        match state.spilled.as_ref().and_then(SpillState::batch_in_flight) {
             Some(_) => merge(page, span, options, state.own_in(&covered, self.generation()).into_iter()),
             None => merge(page, span, options, state.buffer.range(&covered, self.generation())),
         }
@@ -246,7 +246,7 @@ impl Client {
                 true => Box::pin(self.ask_own(&route, request, deadline)).await,
                 false => {
                     let attempt = self.attempt_from(&route, from, request, backoff.patience(), deadline).await;
-                    self.settle(attempt, &mut backoff, deadline).await?
+                    self.finish_attempt(attempt, &mut backoff, deadline).await?
                 }
             };
             let mut response = match reply.map(|reply| reply.response.body) {

@@ -77,7 +77,7 @@ impl Client {
             while let Some(span) = rest.take() {
                 let route = self.locate(&span.start, deadline).await?;
                 let Some(piece) = route.region.range.intersect(&span) else { break };
-                rest = behind(&span, &piece);
+                rest = remainder_after(&span, &piece);
                 match parts.last_mut() {
                     Some((region, part)) if *region == route.region.id => part.push(piece),
                     _ => parts.push((route.region.id, vec![piece])),
@@ -111,7 +111,7 @@ impl Client {
                 find_first,
             };
             let attempt = self.attempt(&route, Body::Validate(request), backoff.patience(), deadline).await;
-            let Some(reply) = self.settle(attempt, &mut backoff, deadline).await? else { continue };
+            let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
             let Some(kv_response::Body::Validate(response)) = reply.response.body else {
                 return Err(wrong_answer("validation"));
             };
@@ -122,7 +122,7 @@ impl Client {
             match response.error.map(KeyErrorClass::from) {
                 None if response.resume_key.is_empty() => {
                     let done = pieces.len();
-                    let cut = pieces.last().and_then(|last| behind(&spans[done - 1], last));
+                    let cut = pieces.last().and_then(|last| remainder_after(&spans[done - 1], last));
                     spans.drain(..done);
                     spans.splice(..0, cut);
                 }
@@ -146,7 +146,7 @@ impl Client {
 }
 
 /// Returns the part of `span` after its prefix `piece`, or `None` if nothing is left.
-fn behind(span: &KeyRange, piece: &KeyRange) -> Option<KeyRange> {
+fn remainder_after(span: &KeyRange, piece: &KeyRange) -> Option<KeyRange> {
     let rest = KeyRange::new(piece.end.clone(), span.end.clone());
     (!piece.end.is_empty() && !rest.is_empty()).then_some(rest)
 }

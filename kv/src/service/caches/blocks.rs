@@ -17,17 +17,17 @@ use crate::{
     planted::Planted,
     service::{
         Call,
-        read::{page_reply, scan_refused, seen},
+        read::{bypassed_locks, page_reply, scan_refused},
     },
 };
 
 /// Records the writes to a key range while a scan builds a column block for it. Dropping it stops the recording.
-pub(in crate::service) struct Watch<'a> {
+pub(in crate::service) struct WriteWatch<'a> {
     cache: &'a Mutex<BlockCache>,
     id: u64,
 }
 
-impl Drop for Watch<'_> {
+impl Drop for WriteWatch<'_> {
     fn drop(&mut self) {
         self.cache.lock().unwatch(self.id);
     }
@@ -36,10 +36,10 @@ impl Drop for Watch<'_> {
 impl Call<'_> {
     /// Starts to record the keys that are written in `range`, so that a column block built by this scan misses none.
     /// Returns `None` if the scan cannot use column blocks. Call it before taking the snapshot.
-    pub(in crate::service) fn watch(&self, range: &KeyRange, request: &ScanRequest) -> Option<Watch<'_>> {
+    pub(in crate::service) fn watch(&self, range: &KeyRange, request: &ScanRequest) -> Option<WriteWatch<'_>> {
         let cache = &self.inner.caches.blocks;
         (!request.pushdown.is_empty() && request.limit == 0 && !request.reverse)
-            .then(|| Watch { cache, id: cache.lock().watch(range) })
+            .then(|| WriteWatch { cache, id: cache.lock().watch(range) })
     }
 
     /// Serves a request that only warms the cache: builds the column block at the start of `range`, if there is spare
@@ -81,7 +81,7 @@ impl Call<'_> {
     /// `watch`), and otherwise scans the engine. A nearest-neighbour search uses the cache of graphs instead.
     pub(in crate::service) fn page_through_blocks(
         &self,
-        watch: Option<Watch<'_>>,
+        watch: Option<WriteWatch<'_>>,
         snapshot: &RegionSnapshot,
         range: &KeyRange,
         request: &ScanRequest,
@@ -102,7 +102,7 @@ impl Call<'_> {
     /// Returns `None` if the caller has to scan the engine instead.
     fn block_page(
         &self,
-        watch: &Watch<'_>,
+        watch: &WriteWatch<'_>,
         snapshot: &RegionSnapshot,
         range: &KeyRange,
         request: &ScanRequest,
@@ -142,7 +142,7 @@ impl Call<'_> {
         // A rebuilt block can be shorter than the old one, and so may not reach the requested range.
         let Some(part) = block.range.intersect(range) else { return Ok(None) };
         changed.retain(|key| part.contains(key));
-        let layer = match DeltaLayer::read(&read, &changed, &seen(request.own, request.passed.clone()))? {
+        let layer = match DeltaLayer::read(&read, &changed, &bypassed_locks(request.own, request.passed.clone()))? {
             Ok(Some(layer)) => layer,
             Ok(None) => {
                 watch.cache.lock().remove_in(&part);

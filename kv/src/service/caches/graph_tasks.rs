@@ -31,25 +31,25 @@ struct GraphTask {
 }
 
 /// Fills a new graph from one engine snapshot. When it is dropped, the graph becomes ready for the keys that it has.
-struct Build {
+struct GraphBuild {
     task: GraphTask,
     snapshot: Option<RegionSnapshot>,
 }
 
 /// One pass over the changed keys of a graph.
-struct Update(GraphTask);
+struct GraphUpdate(GraphTask);
 
 impl Call<'_> {
     /// Starts to fill the graph that `GraphCache::begin_build` has registered for `range`.
     pub(in crate::service) fn start_build(&self, id: GraphId, graph: SharedGraph, range: KeyRange) {
         let task = self.graph_task(id, graph, range);
-        let mut build = Build { snapshot: task.snapshot(), task };
+        let mut build = GraphBuild { snapshot: task.snapshot(), task };
         run_in_steps(&self.inner.spawn, Box::new(move || build.step()));
     }
 
     /// Starts the task that `GraphCache::begin_update` has asked for.
     pub(in crate::service) fn start_update(&self, id: GraphId, graph: SharedGraph, range: KeyRange) {
-        let mut update = Update(self.graph_task(id, graph, range));
+        let mut update = GraphUpdate(self.graph_task(id, graph, range));
         run_in_steps(&self.inner.spawn, Box::new(move || update.step()));
     }
 
@@ -84,7 +84,7 @@ impl GraphTask {
     }
 }
 
-impl Build {
+impl GraphBuild {
     fn step(&mut self) -> Result<bool, MvccError> {
         let (Some(snapshot), task) = (&self.snapshot, &mut self.task) else { return Ok(false) };
         let (mut graph, mut entries) = (task.graph.write(), 0);
@@ -108,13 +108,13 @@ impl Build {
     }
 }
 
-impl Drop for Build {
+impl Drop for GraphBuild {
     fn drop(&mut self) {
         self.task.caches.graphs.lock().end_build(self.task.id);
     }
 }
 
-impl Update {
+impl GraphUpdate {
     fn step(&mut self) -> Result<bool, MvccError> {
         let task = &mut self.0;
         let changes = task.caches.graphs.lock().next_changes(task.id, &task.rest, STEP_ENTRIES);
@@ -144,7 +144,7 @@ impl Update {
     }
 }
 
-impl Drop for Update {
+impl Drop for GraphUpdate {
     fn drop(&mut self) {
         self.0.caches.graphs.lock().end_update(self.0.id);
     }

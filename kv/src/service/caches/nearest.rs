@@ -21,7 +21,7 @@ use crate::{
     },
     service::{
         Call,
-        read::{MAX_PAGE_BYTES, page_reply, scan_refused, seen, spec},
+        read::{MAX_PAGE_BYTES, bypassed_locks, page_reply, scan_refused, spec},
     },
 };
 
@@ -105,7 +105,7 @@ impl Call<'_> {
         search: &NearestSearch,
     ) -> Result<Reply, MvccError> {
         self.build_graph(vectors, snapshot, range, &search.index)?;
-        let (read_ts, seen) = (Timestamp(request.read_ts), seen(request.own, request.passed.clone()));
+        let (read_ts, seen) = (Timestamp(request.read_ts), bypassed_locks(request.own, request.passed.clone()));
         let mut nearest = NearestEntries::new(vectors, search)?;
         if let Some((part, keys)) = self.search_graph(range, read_ts, search, &mut nearest) {
             let reader = Reader::for_keys(&*snapshot.engine, &keys);

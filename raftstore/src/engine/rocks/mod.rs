@@ -24,8 +24,8 @@ use rocksdb::{
 };
 
 use super::{
-    Cf, Cursor, Engine, EngineError, Files, GROUP_SUFFIX_LEN, Integrity, ObserverSlot, Part, Snapshot, SortedRecords,
-    WriteBatch, WriteOp,
+    Cf, Cursor, DamageDetection, Engine, EngineError, Files, GROUP_SUFFIX_LEN, ObserverSlot, Part, Snapshot,
+    SortedRecords, WriteBatch, WriteOp,
     files::DiskFiles,
     ledger::FileChecksum,
     part_name,
@@ -116,15 +116,19 @@ const SCRATCH: &str = "scratch";
 impl RocksEngine {
     /// Like [`RocksEngine::open_checked`], but accepts whatever RocksDB can recover. It is for offline tools.
     pub fn open(directory: &Path, options: RocksOptions) -> Result<Self, EngineError> {
-        Self::open_checked(directory, options, Integrity::default())
+        Self::open_checked(directory, options, DamageDetection::default())
     }
 
     /// Opens or creates the database in `directory`. If damage is already known, compactions stay off.
     ///
     /// Fails with `Corrupt` if synced data is lost. Fails with `Directory` if another process has the database open, or
     /// if the directory cannot be written.
-    pub fn open_checked(directory: &Path, options: RocksOptions, integrity: Integrity) -> Result<Self, EngineError> {
-        let Integrity { ledger, damage } = integrity;
+    pub fn open_checked(
+        directory: &Path,
+        options: RocksOptions,
+        integrity: DamageDetection,
+    ) -> Result<Self, EngineError> {
+        let DamageDetection { ledger, damage } = integrity;
         super::writable_directory(directory)?;
         ledger.iter().try_for_each(|ledger| integrity::check_files(ledger, directory))?;
         let cache = Cache::new_hyper_clock_cache(options.block_cache_bytes, 0);
@@ -516,7 +520,7 @@ struct RocksCursor<'a> {
 }
 
 impl<'a> RocksCursor<'a> {
-    fn go(&mut self, step: impl FnOnce(&mut DBRawIterator<'a>)) -> Result<bool, EngineError> {
+    fn move_cursor(&mut self, step: impl FnOnce(&mut DBRawIterator<'a>)) -> Result<bool, EngineError> {
         let iterator = self.iterator.as_mut().map_err(|e| e.clone())?;
         step(iterator);
         if iterator.valid() {
@@ -526,43 +530,43 @@ impl<'a> RocksCursor<'a> {
         Ok(false)
     }
 
-    fn stands(&self) -> &DBRawIterator<'a> {
+    fn positioned_iterator(&self) -> &DBRawIterator<'a> {
         self.iterator.as_ref().expect("the cursor stands on a record")
     }
 }
 
 impl Cursor for RocksCursor<'_> {
     fn seek(&mut self, key: &[u8]) -> Result<bool, EngineError> {
-        self.go(|i| i.seek(key))
+        self.move_cursor(|i| i.seek(key))
     }
     fn seek_for_prev(&mut self, key: &[u8]) -> Result<bool, EngineError> {
-        self.go(|i| i.seek_for_prev(key))
+        self.move_cursor(|i| i.seek_for_prev(key))
     }
     fn seek_to_first(&mut self) -> Result<bool, EngineError> {
-        self.go(|i| i.seek_to_first())
+        self.move_cursor(|i| i.seek_to_first())
     }
     fn seek_to_last(&mut self) -> Result<bool, EngineError> {
-        self.go(|i| i.seek_to_last())
+        self.move_cursor(|i| i.seek_to_last())
     }
     fn next(&mut self) -> Result<bool, EngineError> {
-        self.go(|i| {
+        self.move_cursor(|i| {
             if i.valid() {
                 i.next()
             }
         })
     }
     fn prev(&mut self) -> Result<bool, EngineError> {
-        self.go(|i| {
+        self.move_cursor(|i| {
             if i.valid() {
                 i.prev()
             }
         })
     }
     fn key(&self) -> &[u8] {
-        self.stands().key().expect("the cursor stands on a record")
+        self.positioned_iterator().key().expect("the cursor stands on a record")
     }
     fn value(&self) -> &[u8] {
-        self.stands().value().expect("the cursor stands on a record")
+        self.positioned_iterator().value().expect("the cursor stands on a record")
     }
 }
 

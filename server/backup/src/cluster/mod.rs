@@ -49,7 +49,7 @@ const PAGE_BYTES: u64 = 256 << 10;
 
 /// The description of a backup that has begun: its snapshot, its catalog, and the key ranges to export.
 #[derive(Debug)]
-pub struct Contents {
+pub struct BackupPlan {
     /// The id of the backup's hold: a stored record that keeps dropped tables from being deleted during the backup.
     pub hold: u64,
     /// The timestamp of the backup's snapshot.
@@ -106,7 +106,7 @@ fn without(range: KeyRange, mut holes: Vec<KeyRange>) -> Vec<KeyRange> {
 
 /// Begins a backup: takes a snapshot, and postpones the deletion of dropped tables until the backup ends. Temporary
 /// objects and dropped data are left out. Fails with 55000 during a restore.
-pub async fn begin_backup(gateway: &Gateway) -> SqlResult<Contents> {
+pub async fn begin_backup(gateway: &Gateway) -> SqlResult<BackupPlan> {
     let hold = hold::take(gateway.client()).await?;
     let txn = gateway.client().begin().await?;
     pin(gateway, txn.start_ts());
@@ -123,7 +123,7 @@ pub async fn begin_backup(gateway: &Gateway) -> SqlResult<Contents> {
     let has_statistics = gateway.config().pd.cluster_version().await?.allows(Feature::LogicalReplication);
     let statistics = Vec::from_iter(has_statistics.then_some(statistics));
     let ranges = [statistics, without(tables, holes), vec![namespaces]].concat();
-    Ok(Contents {
+    Ok(BackupPlan {
         hold,
         ts: txn.start_ts(),
         next_id: gateway.config().pd.alloc_ids(1).await?,

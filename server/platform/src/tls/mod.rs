@@ -57,7 +57,7 @@ impl TlsFiles {
         }
     }
 
-    fn versions(&self) -> Vec<Option<Version>> {
+    fn versions(&self) -> Vec<Option<FileVersion>> {
         let version =
             |path| fs::metadata(path).ok().map(|file| (file.ino(), file.size(), file.ctime(), file.ctime_nsec()));
         [&self.certificate, &self.key].into_iter().chain(&self.ca).map(version).collect()
@@ -72,7 +72,7 @@ pub struct Tls {
     node_address: OnceLock<String>,
     /// The versions of the certificate files when they were last read, and the last TLS configuration that loaded
     /// successfully.
-    current: Mutex<(Vec<Option<Version>>, Arc<LoadedConfig>)>,
+    current: Mutex<(Vec<Option<FileVersion>>, Arc<LoadedConfig>)>,
 }
 
 #[derive(Debug)]
@@ -85,7 +85,7 @@ struct LoadedConfig {
 }
 
 /// Identifies a file's version, to detect changes: inode, size, and time of the last change in seconds and nanoseconds.
-type Version = (u64, u64, i64, i64);
+type FileVersion = (u64, u64, i64, i64);
 
 /// A connection after the server's side of a handshake.
 pub struct AcceptedConnection<S> {

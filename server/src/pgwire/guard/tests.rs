@@ -1,5 +1,5 @@
 use bytes::{BufMut, Bytes};
-use pgwire::messages::{SslNegotiationMetaMessage, startup::SecretKey};
+use pgwire::messages::startup::SecretKey;
 
 use super::*;
 

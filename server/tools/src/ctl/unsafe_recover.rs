@@ -153,7 +153,7 @@ fn apply(data_dir: &Path, plan: &Path, yes: bool, output: Output) -> anyhow::Res
     opened.data_dir.remove_sync_ledger()?;
     let regions = opened.store.apply(&plan, wall_ms)?;
     let regions: Vec<_> = regions.iter().map(Region::from).collect();
-    note(data_dir, &plan, &regions, wall_ms)?;
+    append_recovery_note(data_dir, &plan, &regions, wall_ms)?;
     eprintln!("Done on store {store}. Carry the plan out on every other surviving store, then start them all.");
     let mut table = Table::new(&["region", "start", "end", "epoch", "peers"]);
     for region in &regions {
@@ -231,7 +231,7 @@ fn show(plan: &RecoveryPlan, which: impl Fn(&Rescue) -> bool, output: Output) ->
 }
 
 /// Appends a record of the recovery to `NOTE_FILE`, for administrators. Nodes do not read this file.
-fn note(data_dir: &Path, plan: &RecoveryPlan, regions: &[Region], wall_ms: u64) -> anyhow::Result<()> {
+fn append_recovery_note(data_dir: &Path, plan: &RecoveryPlan, regions: &[Region], wall_ms: u64) -> anyhow::Result<()> {
     let path = data_dir.join(NOTE_FILE);
     let mut file = OpenOptions::new().create(true).append(true).open(&path)?;
     let lost = plan.lost_stores.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");

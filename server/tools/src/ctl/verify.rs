@@ -79,12 +79,15 @@ fn row(id: u64, answer: &VerifyRegionResponse) -> Vec<Value> {
 fn difference(found: &ReplicaDifference) -> Vec<String> {
     let who = format!("s{} differs from s{}", found.store_id, found.than_store_id);
     let of_region = (!found.region.is_empty()).then(|| format!("{who}: the region is {}", found.region));
-    let ranges = found.ranges.iter().map(|r| format!("{who} in {} .. {}", place(&r.start_key), place(&r.end_key)));
+    let ranges = found
+        .ranges
+        .iter()
+        .map(|r| format!("{who} in {} .. {}", format_boundary(&r.start_key), format_boundary(&r.end_key)));
     of_region.into_iter().chain(ranges).collect()
 }
 
 /// Formats a range boundary in hex. For a key of a SQL table, also shows its table id and index id (0 for table rows).
-fn place(key: &[u8]) -> String {
+fn format_boundary(key: &[u8]) -> String {
     match keyspace::split_prefix(key) {
         Some((keyspace::SQL_KEYSPACE, table, index, rest)) => {
             format!("{} (table {table} index {index} key {})", hex(key), hex(rest))

@@ -118,14 +118,18 @@ impl ConnectionString {
     }
 
     /// Quotes a word for an error, unless it follows the password and so may be its continuation.
-    fn shown(&self, word: &str) -> String {
+    fn quote_unless_secret(&self, word: &str) -> String {
         let is_safe = !self.0.contains_key("password") && word.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
         format!("\"{}\"", if is_safe { word } else { "…" })
     }
 
     fn add(&mut self, keyword: &str, value: &str) -> anyhow::Result<()> {
         let mut keywords = DRIVER_KEYWORDS.iter().chain(&OWN_KEYWORDS).chain(&UNSUPPORTED_KEYWORDS);
-        ensure!(keywords.any(|candidate| *candidate == keyword), "invalid connection option {}", self.shown(keyword));
+        ensure!(
+            keywords.any(|candidate| *candidate == keyword),
+            "invalid connection option {}",
+            self.quote_unless_secret(keyword)
+        );
         self.set(keyword, value);
         Ok(())
     }
@@ -136,7 +140,7 @@ impl ConnectionString {
             let end = rest.find(|c: char| c == '=' || c.is_ascii_whitespace()).unwrap_or(rest.len());
             let (keyword, after) = rest.split_at(end);
             let Some(after) = after.trim_start().strip_prefix('=') else {
-                bail!("missing \"=\" after {} in connection info string", self.shown(keyword));
+                bail!("missing \"=\" after {} in connection info string", self.quote_unless_secret(keyword));
             };
             rest = after.trim_start();
             self.add(keyword, &take_value(&mut rest)?)?;

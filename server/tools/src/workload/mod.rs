@@ -212,7 +212,7 @@ async fn run_load(options: &RunOptions) -> anyhow::Result<()> {
     let recorded = notes.finish()?;
     ended?;
     match recorded {
-        Some(history) => tell(&history::check(&history, usual_promise(level))?),
+        Some(history) => report_verdict(&history::check(&history, usual_promise(level))?),
         None => Ok(()),
     }
 }
@@ -233,10 +233,10 @@ fn check_file(options: &CheckOptions) -> anyhow::Result<()> {
         ensure!(named.workload() == is, "{} is a history of {is:?}", file.display());
     }
     let promise = options.level.map_or_else(|| usual_promise(history.header.level), Guarantee::plain);
-    tell(&history::check(&history, promise)?)
+    report_verdict(&history::check(&history, promise)?)
 }
 
-fn tell(verdict: &Verdict) -> anyhow::Result<()> {
+fn report_verdict(verdict: &Verdict) -> anyhow::Result<()> {
     print!("{verdict}");
     ensure!(verdict.is_valid(), "the history is not valid");
     Ok(())

@@ -62,7 +62,7 @@ impl fmt::Display for OutcomeCounts {
 struct RecorderState {
     file: Option<LineWriter<File>>,
     failed: Option<std::io::Error>,
-    kept: Option<Vec<Transaction>>,
+    transactions: Option<Vec<Transaction>>,
     tally: OutcomeCounts,
 }
 
@@ -81,7 +81,8 @@ impl HistoryRecorder {
             Ok(file)
         };
         let file = path.map(|p| create(p).with_context(|| format!("writing {}", p.display()))).transpose()?;
-        let open = RecorderState { file, failed: None, kept: keep.then(Vec::new), tally: OutcomeCounts::default() };
+        let open =
+            RecorderState { file, failed: None, transactions: keep.then(Vec::new), tally: OutcomeCounts::default() };
         Ok(HistoryRecorder { header, open: Mutex::new(open) })
     }
 
@@ -94,7 +95,7 @@ impl HistoryRecorder {
         {
             open.failed.get_or_insert(error);
         }
-        open.kept.iter_mut().for_each(|transactions| transactions.push(transaction.clone()));
+        open.transactions.iter_mut().for_each(|transactions| transactions.push(transaction.clone()));
     }
 
     /// Counts one occurrence of the error with the description `what`.
@@ -120,6 +121,6 @@ impl HistoryRecorder {
         if let Some(error) = open.failed {
             return Err(error).context("writing the history");
         }
-        Ok(open.kept.map(|transactions| History { header: self.header, transactions }))
+        Ok(open.transactions.map(|transactions| History { header: self.header, transactions }))
     }
 }

@@ -151,7 +151,11 @@ impl<'a> Attempt<'a> {
     }
 
     /// Runs a statement in autocommit mode, as the whole transaction.
-    pub(super) async fn alone(&mut self, sql: &'static str, values: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, Error> {
+    pub(super) async fn run_autocommit(
+        &mut self,
+        sql: &'static str,
+        values: &[&(dyn ToSql + Sync)],
+    ) -> Result<Vec<Row>, Error> {
         self.phase = Phase::Deciding;
         let rows = self.session.ask(sql, values).await?;
         self.phase = Phase::Committed;

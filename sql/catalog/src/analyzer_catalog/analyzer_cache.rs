@@ -23,7 +23,7 @@ const MAX_WIDE: usize = 32;
 /// The cache key: all descriptors and options from which an `AnalyzerCatalog` is built. Descriptors are compared by
 /// pointer first, and by value only if the pointers differ.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Sources {
+pub(crate) struct CacheKey {
     /// The tables to include. The flag is true if the SQL analyser needs the full definition, false for only the
     /// columns.
     pub tables: Vec<(Table, bool)>,
@@ -40,7 +40,7 @@ pub(crate) struct Sources {
     pub relations: Option<(Vec<Table>, Vec<Sequence>, Vec<Object>)>,
 }
 
-impl Hash for Sources {
+impl Hash for CacheKey {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.tables.iter().for_each(|(table, _)| (table.id, table.version).hash(state));
         self.objects.iter().for_each(|object| (object.id, object.version).hash(state));
@@ -68,13 +68,13 @@ impl CachedAnalyzerCatalog {
     }
 }
 
-type Cache = LazyLock<Mutex<AgingCache<Sources, Arc<CachedAnalyzerCatalog>>>>;
+type Cache = LazyLock<Mutex<AgingCache<CacheKey, Arc<CachedAnalyzerCatalog>>>>;
 static KEPT: Cache = LazyLock::new(|| Mutex::new(AgingCache::new(MAX_KEPT)));
 static WIDE: Cache = LazyLock::new(|| Mutex::new(AgingCache::new(MAX_WIDE)));
 
 /// Returns the cached analyser catalog that was built from `sources`. On a miss, calls `make` and caches the result.
 pub(crate) fn of(
-    sources: Sources,
+    sources: CacheKey,
     make: impl FnOnce() -> SqlResult<AnalyzerCatalog>,
 ) -> SqlResult<Arc<CachedAnalyzerCatalog>> {
     let cache = if sources.relations.is_some() { &WIDE } else { &KEPT };

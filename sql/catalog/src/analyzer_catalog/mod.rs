@@ -18,7 +18,7 @@ use pg::{
     oids::object_of,
 };
 
-use self::analyzer_cache::{CachedAnalyzerCatalog, Sources};
+use self::analyzer_cache::{CacheKey, CachedAnalyzerCatalog};
 use crate::{
     CatalogSnapshot, ColumnDescriptor, Identity, Object, Table, TableDescriptor,
     cluster::{self, View},
@@ -34,7 +34,7 @@ use crate::{
 
 /// For an SQL word that looks up objects at run time, returns the kind of those objects: `Type` for `to_regtype`, for
 /// example. A statement with such a word may need any object of that kind.
-fn spoken_kind(word: &str) -> Option<ObjectKind> {
+fn kind_implied_by(word: &str) -> Option<ObjectKind> {
     let of_type = word.strip_suffix("out").or(word.strip_suffix("in")).filter(|_| word.starts_with("reg"));
     match of_type.or(word.strip_prefix("to_")).unwrap_or(word) {
         "regtype" | "regclass" | "format_type" | "oidvectortypes" => Some(ObjectKind::Type),
@@ -71,7 +71,7 @@ struct RequestedObjects<'a> {
     /// Whether the statement may modify rows. If so, the triggers and rules of its tables are needed too.
     writes: bool,
     /// Whether the statement may refer to any relation without naming it, for example through `regclass`.
-    speaks: bool,
+    may_use_any_relation: bool,
     /// Whether the statement may look up any collation through `regcollation`.
     names_collations: bool,
     /// Whether the SQL analyser also needs the tables' CHECK constraints and indexes that call functions. True for DDL.
@@ -87,7 +87,7 @@ struct RequestedObjects<'a> {
 pub fn of(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
     let mut requested_objects = RequestedObjects::new(sql, snapshot);
     requested_objects.unnamed();
-    requested_objects.follow();
+    requested_objects.add_dependencies();
     requested_objects.names()
 }
 
@@ -116,8 +116,11 @@ pub fn for_routines(
     requested.unnamed();
     // Also add the tables of the catalog `callers`. A function argument, or a trigger's OLD and NEW, may have the row
     // type of such a table.
-    callers.tables().filter_map(|oid| snapshot.by_id(pg::oids::id_of(oid)?)).for_each(|table| requested.one(table));
-    requested.follow();
+    callers
+        .tables()
+        .filter_map(|oid| snapshot.by_id(pg::oids::id_of(oid)?))
+        .for_each(|table| requested.add_table(table));
+    requested.add_dependencies();
     requested.names()
 }
 
@@ -128,7 +131,7 @@ pub fn for_routines(
 /// to a statement to get the objects loaded.
 pub fn needed_by(dynamic: &str, snapshot: &CatalogSnapshot) -> Vec<String> {
     let mut requested_objects = RequestedObjects::new(dynamic, snapshot);
-    requested_objects.follow();
+    requested_objects.add_dependencies();
     let in_quotes = |name: &str| format!("\"{}\"", name.replace('"', "\"\""));
     let objects = requested_objects.objects.values().map(|object| match object.kind {
         ObjectKind::Trigger | ObjectKind::Rule => "\"insert\"".to_owned(),
@@ -144,7 +147,7 @@ pub fn needed_by(dynamic: &str, snapshot: &CatalogSnapshot) -> Vec<String> {
         .iter()
         .filter(|(schema, name)| pg::relations::named(schema, name).is_some() || *schema == cluster::FLAREDB);
     let system = system.map(|(schema, name)| format!("{schema}.{}", in_quotes(name)));
-    let regclass_cast = requested_objects.speaks.then(|| "::regclass".to_owned());
+    let regclass_cast = requested_objects.may_use_any_relation.then(|| "::regclass".to_owned());
     objects.chain(sequences.map(|sequence| in_quotes(&sequence.name))).chain(system).chain(regclass_cast).collect()
 }
 
@@ -158,7 +161,7 @@ pub fn with_rules(view: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Analyz
     let mut requested =
         RequestedObjects { writes: true, constraints: false, ..RequestedObjects::defining("", snapshot) };
     requested.by_id(view);
-    requested.follow();
+    requested.add_dependencies();
     requested.names()
 }
 
@@ -220,7 +223,7 @@ pub fn group(ids: Vec<u32>, snapshot: &CatalogSnapshot) -> SqlResult<Group> {
     let mut requested = RequestedObjects { runs: false, ..RequestedObjects::new("", snapshot) };
     for id in &ids {
         requested.by_id(*id);
-        snapshot.by_id(*id).into_iter().for_each(|table| requested.one(table));
+        snapshot.by_id(*id).into_iter().for_each(|table| requested.add_table(table));
         // Add the input and output functions of an extension's type, because its `pg_type` row refers to them.
         if let Some(base) =
             snapshot.object(*id).filter(|base| base.kind == ObjectKind::Type && base.extension.is_some())
@@ -230,7 +233,7 @@ pub fn group(ids: Vec<u32>, snapshot: &CatalogSnapshot) -> SqlResult<Group> {
             functions.filter(is_own).for_each(|function| requested.object(function));
         }
     }
-    requested.follow();
+    requested.add_dependencies();
     let schemas = requested
         .tables
         .values()
@@ -238,7 +241,7 @@ pub fn group(ids: Vec<u32>, snapshot: &CatalogSnapshot) -> SqlResult<Group> {
         .chain(requested.objects.values().map(|object| &object.schema));
     let schemas = Vec::from_iter(schemas.filter_map(|name| snapshot.schema(name)).map(|schema| (schema.id, schema)));
     requested.objects.extend(schemas);
-    Ok(Group { ids, kept: requested.kept()? })
+    Ok(Group { ids, kept: requested.cached_catalog()? })
 }
 
 /// Returns an analyser catalog that contains `table`, its descendants and its partitioned ancestors. It also contains
@@ -257,7 +260,7 @@ pub fn with_dependents(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Ana
     requested_objects.named_by_alias(id);
     snapshot.users_of(id).for_each(|user| requested_objects.object(user));
     tables_using(snapshot, id).for_each(|table| requested_objects.table(table));
-    requested_objects.follow();
+    requested_objects.add_dependencies();
     requested_objects.names()
 }
 
@@ -273,16 +276,16 @@ pub fn for_text(
     snapshot: &CatalogSnapshot,
 ) -> SqlResult<Arc<AnalyzerCatalog>> {
     let mut requested = RequestedObjects { runs: false, ..RequestedObjects::new(text, snapshot) };
-    snapshot.by_id(owner).into_iter().for_each(|table| requested.one(table));
+    snapshot.by_id(owner).into_iter().for_each(|table| requested.add_table(table));
     if let pg::binding::TextKind::Assignment(oid, _) = kind
         && let Some(id) = pg::oids::definer_of_type(oid)
     {
-        snapshot.by_id(id).into_iter().for_each(|table| requested.one(table));
+        snapshot.by_id(id).into_iter().for_each(|table| requested.add_table(table));
         requested.by_id(id);
     }
     requested.by_id(owner);
     requested.unnamed();
-    requested.follow();
+    requested.add_dependencies();
     requested.names()
 }
 
@@ -298,7 +301,7 @@ pub fn for_definition(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<An
     let text = sql.split_once('\'').filter(|(head, _)| is_comment(sql) && head.matches('"').count() % 2 == 0);
     let mut requested_objects = RequestedObjects::defining(text.map_or(sql, |(head, _)| head), snapshot);
     requested_objects.unnamed();
-    requested_objects.follow();
+    requested_objects.add_dependencies();
     requested_objects.names()
 }
 
@@ -308,7 +311,7 @@ pub fn for_operator_classes(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<
     let all =
         [ObjectKind::OperatorFamily, ObjectKind::OperatorClass].into_iter().flat_map(|kind| snapshot.of_kind(kind));
     all.for_each(|object| requested_objects.object(object));
-    requested_objects.follow();
+    requested_objects.add_dependencies();
     requested_objects.names()
 }
 
@@ -325,7 +328,7 @@ pub fn for_change(statement: &pg::ParsedStatement, snapshot: &CatalogSnapshot) -
     requested_objects.unnamed();
     requested_objects.sequences.extend(changed.iter().filter(|id| snapshot.sequence(**id).is_some()));
     changed.iter().flat_map(|id| tables_using(snapshot, *id)).for_each(|table| requested_objects.table(table));
-    requested_objects.follow();
+    requested_objects.add_dependencies();
     requested_objects.names()
 }
 
@@ -371,7 +374,7 @@ fn closure<I: Iterator<Item = u32>>(first: impl IntoIterator<Item = u32>, step: 
 pub fn of_table(table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
     let mut requested = RequestedObjects { runs: false, ..RequestedObjects::new("", snapshot) };
     snapshot.by_id(table.id).into_iter().for_each(|table| requested.table(table));
-    requested.follow();
+    requested.add_dependencies();
     requested.names()
 }
 
@@ -387,7 +390,7 @@ impl<'a> RequestedObjects<'a> {
             system: BTreeSet::new(),
             texts: vec![sql.to_owned()],
             writes: false,
-            speaks: false,
+            may_use_any_relation: false,
             names_collations: false,
             constraints: false,
             runs: true,
@@ -414,7 +417,10 @@ impl<'a> RequestedObjects<'a> {
         let has_call =
             |text: &String| text.as_bytes().windows(function.len()).any(|window| window.eq_ignore_ascii_case(function));
         if self.runs && self.texts.iter().any(has_call) {
-            snapshot.tables().filter(|table| table.family.partitioned_by.is_some()).for_each(|table| self.one(table));
+            snapshot
+                .tables()
+                .filter(|table| table.family.partitioned_by.is_some())
+                .for_each(|table| self.add_table(table));
         }
         let all = TEXT_SEARCH.into_iter().chain([ObjectKind::Cast]).flat_map(|kind| snapshot.of_kind(kind));
         all.for_each(|object| self.object(object));
@@ -424,7 +430,7 @@ impl<'a> RequestedObjects<'a> {
     fn users(&mut self) {
         let users = self.tables.keys().flat_map(|id| self.snapshot.users_of(*id));
         Vec::from_iter(users).into_iter().for_each(|object| self.object(object));
-        self.follow();
+        self.add_dependencies();
     }
 
     /// Adds a table. Also adds its descendants, whose rows a scan includes, and its partitioned ancestors, whose
@@ -434,15 +440,16 @@ impl<'a> RequestedObjects<'a> {
             return;
         }
         let snapshot = self.snapshot;
-        self.one(table);
+        self.add_table(table);
         snapshot.policies_of(table.id).iter().flat_map(|policy| policy.conditions()).for_each(|id| self.by_id(id));
         if !table.family.children.is_empty() {
-            snapshot.descendants(table.id).into_iter().for_each(|member| self.one(member));
+            snapshot.descendants(table.id).into_iter().for_each(|member| self.add_table(member));
         }
-        std::iter::successors(Some(table), |table| snapshot.partitioned(table.id)).for_each(|above| self.one(above));
+        std::iter::successors(Some(table), |table| snapshot.partitioned(table.id))
+            .for_each(|above| self.add_table(above));
     }
 
-    fn one(&mut self, table: &'a Table) {
+    fn add_table(&mut self, table: &'a Table) {
         if self.tables.insert(table.id, table).is_some() {
             return;
         }
@@ -452,7 +459,7 @@ impl<'a> RequestedObjects<'a> {
             self.by_id(id);
         }
         let snapshot = self.snapshot;
-        table.row_types().filter_map(|id| snapshot.by_id(id)).for_each(|other| self.one(other));
+        table.row_types().filter_map(|id| snapshot.by_id(id)).for_each(|other| self.add_table(other));
         // The default of a serial column references only its sequence, so its text need not be scanned.
         let is_drawn = |text: &str| {
             table.columns.iter().any(|column| column.sequence.is_some() && column.default.as_deref() == Some(text))
@@ -490,7 +497,7 @@ impl<'a> RequestedObjects<'a> {
         }
     }
 
-    fn follow(&mut self) {
+    fn add_dependencies(&mut self) {
         while !self.texts.is_empty() {
             while let Some(text) = self.texts.pop() {
                 self.text(&text);
@@ -507,19 +514,21 @@ impl<'a> RequestedObjects<'a> {
         let is_named = |name: &str| has_name(text, &words, name);
         pg::aliases::ids(text).into_iter().for_each(|id| self.named_by_alias(id));
         self.writes |= ["insert", "update", "delete", "merge"].iter().any(|word| words.contains(*word));
-        self.speaks |= words.iter().any(|word| word.ends_with("regclass") || spoken_kind(word).is_some());
+        self.may_use_any_relation |=
+            words.iter().any(|word| word.ends_with("regclass") || kind_implied_by(word).is_some());
         // `pg_relation_size` and similar functions take a `regclass` argument without an explicit cast, so a text that
         // calls them may refer to any relation.
-        self.speaks |= words.iter().any(|word| word.starts_with("pg_") && word.ends_with("_size"));
+        self.may_use_any_relation |= words.iter().any(|word| word.starts_with("pg_") && word.ends_with("_size"));
         // These functions return a `regclass`, which may be any relation.
-        self.speaks |= words.iter().any(|word| word.starts_with("pg_partition_"));
-        self.speaks |= words.contains("pg_filenode_relation") || words.contains("pg_get_replica_identity_index");
-        self.names_collations |= words.iter().any(|word| spoken_kind(word) == Some(ObjectKind::Collation));
+        self.may_use_any_relation |= words.iter().any(|word| word.starts_with("pg_partition_"));
+        self.may_use_any_relation |=
+            words.contains("pg_filenode_relation") || words.contains("pg_get_replica_identity_index");
+        self.names_collations |= words.iter().any(|word| kind_implied_by(word) == Some(ObjectKind::Collation));
         if words.contains(cluster::FLAREDB) {
             let views = words
                 .iter()
                 .filter(|word| View::named(cluster::FLAREDB, word).is_some() || *word == pg::check_table::NAME);
-            self.speaks |= words.contains(pg::check_table::NAME);
+            self.may_use_any_relation |= words.contains(pg::check_table::NAME);
             self.system.extend(views.map(|word| (cluster::FLAREDB, word.clone())));
         }
         if ["nextval", "currval", "setval"].iter().any(|word| words.contains(*word)) && computes_sequence(text) {
@@ -561,10 +570,10 @@ impl<'a> RequestedObjects<'a> {
             self.sequences
                 .extend(snapshot.sequence(id).filter(|candidate| is_named(&candidate.name)).map(|member| member.id));
         }
-        let spoken = words.iter().filter_map(|word| spoken_kind(word)).flat_map(|kind| snapshot.of_kind(kind));
+        let spoken = words.iter().filter_map(|word| kind_implied_by(word)).flat_map(|kind| snapshot.of_kind(kind));
         spoken.for_each(|object| self.object(object));
         // The comparisons of an extension's type are no objects of their own.
-        if words.iter().any(|word| spoken_kind(word) == Some(ObjectKind::Operator)) {
+        if words.iter().any(|word| kind_implied_by(word) == Some(ObjectKind::Operator)) {
             snapshot
                 .of_kind(ObjectKind::Type)
                 .filter(|candidate| candidate.extension.is_some())
@@ -599,15 +608,15 @@ impl<'a> RequestedObjects<'a> {
     }
 
     fn names(&self) -> SqlResult<Arc<AnalyzerCatalog>> {
-        self.kept().map(|cached| Arc::clone(&cached.names))
+        self.cached_catalog().map(|cached| Arc::clone(&cached.names))
     }
 
-    fn kept(&self) -> SqlResult<Arc<CachedAnalyzerCatalog>> {
+    fn cached_catalog(&self) -> SqlResult<Arc<CachedAnalyzerCatalog>> {
         let snapshot = self.snapshot;
         if self.runs {
             self.tables.values().try_for_each(|table| table.check_collator_versions())?;
         }
-        let sources = || Sources {
+        let sources = || CacheKey {
             tables: self.tables.values().map(|table| (Table::clone(table), self.named.contains(&table.id))).collect(),
             detached: self
                 .tables
@@ -625,19 +634,20 @@ impl<'a> RequestedObjects<'a> {
             relations: None,
         };
         let cached = analyzer_cache::of(sources(), || self.make())?;
-        if !self.speaks {
+        if !self.may_use_any_relation {
             return Ok(cached);
         }
         let described = self.described;
         let views = described.of_kind(ObjectKind::View).cloned().collect();
         let relations = Some((described.tables().cloned().collect(), described.sequences().cloned().collect(), views));
-        analyzer_cache::of(Sources { relations, ..sources() }, || {
+        analyzer_cache::of(CacheKey { relations, ..sources() }, || {
             with_relations(AnalyzerCatalog::clone(&cached.names), described)
         })
     }
 
     fn make(&self) -> SqlResult<AnalyzerCatalog> {
-        let mut making = AnalyzerCatalogBuilder { names: AnalyzerCatalog::new(), done: BTreeSet::new(), wanted: self };
+        let mut making =
+            AnalyzerCatalogBuilder { names: AnalyzerCatalog::new(), done: BTreeSet::new(), requested: self };
         making.names.set_default_collation(self.snapshot.default_collation());
         for schema in self.objects.values().filter(|object| object.kind == ObjectKind::Schema) {
             making.object(schema)?;
@@ -678,7 +688,7 @@ impl<'a> RequestedObjects<'a> {
 struct AnalyzerCatalogBuilder<'a> {
     names: AnalyzerCatalog,
     done: BTreeSet<u32>,
-    wanted: &'a RequestedObjects<'a>,
+    requested: &'a RequestedObjects<'a>,
 }
 
 /// Adds the names of all relations in `snapshot` that the analyser catalog `names` still lacks.
@@ -706,35 +716,35 @@ impl AnalyzerCatalogBuilder<'_> {
             return Ok(());
         }
         for id in table.columns.iter().filter_map(|column| object_of(column.column_type.pg_type.oid())) {
-            if let Some(object) = self.wanted.objects.get(&id) {
+            if let Some(object) = self.requested.objects.get(&id) {
                 self.object(object)?;
             }
         }
         for id in table.row_types() {
-            if let Some(other) = self.wanted.tables.get(&id) {
+            if let Some(other) = self.requested.tables.get(&id) {
                 self.table(other)?;
             }
         }
         // First add the functions that the table's expressions call, and the types that they cast to.
         let texts: Vec<&str> = table.expressions().collect();
         let named = table.family.callable.named();
-        let called = self.wanted.objects.values().filter(|object| {
+        let called = self.requested.objects.values().filter(|object| {
             let is_type = object.kind == ObjectKind::Type && !object.tables.contains(&table.id);
             named.contains(&object.id) || (is_type && texts.iter().any(|text| text.contains(&quoted(&object.name))))
         });
         called.into_iter().try_for_each(|function| self.object(function))?;
-        let requested = self.wanted;
+        let requested = self.requested;
         named.iter().filter_map(|id| requested.tables.get(id)).try_for_each(|other| self.table(other))?;
-        let parents = table.family.parents.iter().filter_map(|id| self.wanted.tables.get(id));
-        let parents: Vec<&Table> = parents.copied().filter(|_| !self.wanted.is_detached(table)).collect();
+        let parents = table.family.parents.iter().filter_map(|id| self.requested.tables.get(id));
+        let parents: Vec<&Table> = parents.copied().filter(|_| !self.requested.is_detached(table)).collect();
         parents.iter().try_for_each(|parent| self.table(parent))?;
-        match self.wanted.named.contains(&table.id) || table.family.partitioned_by.is_some() {
-            true => add(&mut self.names, table, self.wanted.snapshot)?,
+        match self.requested.named.contains(&table.id) || table.family.partitioned_by.is_some() {
+            true => add(&mut self.names, table, self.requested.snapshot)?,
             false => add_rows(&mut self.names, table)?,
         }
         // Only DDL needs the table's CHECK constraints and indexes, and only if the table's expressions reference a
         // user-defined object.
-        if self.wanted.constraints && !table.family.callable.is_empty() {
+        if self.requested.constraints && !table.family.callable.is_empty() {
             for check in &table.checks {
                 self.names.add_constraint(
                     (&table.schema, &table.name),
@@ -754,10 +764,10 @@ impl AnalyzerCatalogBuilder<'_> {
         if !self.done.insert(object.id) {
             return Ok(());
         }
-        for needed in object.objects.iter().filter_map(|id| self.wanted.objects.get(id)) {
+        for needed in object.objects.iter().filter_map(|id| self.requested.objects.get(id)) {
             self.object(needed)?;
         }
-        for needed in object.tables.iter().filter_map(|id| self.wanted.tables.get(id)) {
+        for needed in object.tables.iter().filter_map(|id| self.requested.tables.get(id)) {
             self.table(needed)?;
         }
         if matches!(object.kind, ObjectKind::Extension | ObjectKind::Database) {
@@ -770,7 +780,7 @@ impl AnalyzerCatalogBuilder<'_> {
             self.names.add_schema(temporary)?;
         }
         let parts = closure([object.id], |id| {
-            self.wanted.objects.get(&id).into_iter().flat_map(|part| part.objects.iter().copied())
+            self.requested.objects.get(&id).into_iter().flat_map(|part| part.objects.iter().copied())
         });
         self.names.add_object_of(object.id, &object.statements, object.statement_path(), &parts)?;
         Ok(self.names.set_body_path(object.id, &object.path)?)

@@ -118,9 +118,9 @@ impl<'a> Graph<'a> {
         let mut ids = match catalog.entity(address) {
             None => return,
             Some(Entity::Schema(name)) => catalog.members_of(name),
-            Some(Entity::Sequence(sequence)) => self.around(sequence.id),
-            Some(Entity::Object(object)) => self.around(object.id),
-            Some(part) => part.table().map(|table| self.around(table.id)).unwrap_or_default(),
+            Some(Entity::Sequence(sequence)) => self.possible_dependents(sequence.id),
+            Some(Entity::Object(object)) => self.possible_dependents(object.id),
+            Some(part) => part.table().map(|table| self.possible_dependents(table.id)).unwrap_or_default(),
         };
         if address.class == PG_EXTENSION {
             let members = catalog.objects().filter(|object| object.extension == object_of(address.oid));
@@ -134,7 +134,7 @@ impl<'a> Graph<'a> {
     }
 
     /// Returns `id` and the ids of the descriptors that may depend on it. Empty if already called for this id.
-    fn around(&mut self, id: u32) -> Vec<u32> {
+    fn possible_dependents(&mut self, id: u32) -> Vec<u32> {
         if !self.searched.insert(id) {
             return Vec::new();
         }

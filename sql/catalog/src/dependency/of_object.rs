@@ -126,7 +126,7 @@ fn add_made(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, names: 
             }
             _ => dependent,
         };
-        rows.add(dependent, kind, meant(catalog, object, names, referenced));
+        rows.add(dependent, kind, referenced_addresses(catalog, object, names, referenced));
     }
     let view = match object.kind {
         ObjectKind::View => Some(oids::view(object.id)),
@@ -145,7 +145,12 @@ fn add_made(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, names: 
 
 /// Converts the SQL analyser's address (class, oid, column) of a referenced object to addresses in FlareDB's catalog.
 /// The analyser identifies schemas, columns and operators differently.
-fn meant(catalog: &CatalogSnapshot, user: &Object, names: &AnalyzerCatalog, referenced: Address) -> Vec<Address> {
+fn referenced_addresses(
+    catalog: &CatalogSnapshot,
+    user: &Object,
+    names: &AnalyzerCatalog,
+    referenced: Address,
+) -> Vec<Address> {
     let table = id_of(referenced.oid).and_then(|id| catalog.by_id(id)).filter(|_| referenced.class == PG_CLASS);
     let column =
         table.and_then(|table| Some((table, table.visible().nth((referenced.column as usize).checked_sub(1)?)?.0)));

@@ -81,7 +81,7 @@ impl DependencyCollector<'_> {
     }
 
     /// Makes an index or constraint depend on the columns at `positions`, or on the table if there are none.
-    fn over(&mut self, part: Address, positions: impl IntoIterator<Item = usize>) {
+    fn depend_on_columns(&mut self, part: Address, positions: impl IntoIterator<Item = usize>) {
         let columns = columns(self.table, positions);
         self.rows.add(part, Auto, columns.is_empty().then(|| self.table.address()).into_iter().chain(columns));
     }
@@ -90,13 +90,13 @@ impl DependencyCollector<'_> {
         let table = self.table;
         if table.primary_key.is_some() {
             let constraint = Address::new(PG_CONSTRAINT, oids::primary_constraint(table));
-            self.over(constraint, table.key.iter().copied().chain(table.key_included()));
+            self.depend_on_columns(constraint, table.key.iter().copied().chain(table.key_included()));
             self.rows.add(Address::relation(oids::primary_index(table)), Internal, [constraint]);
         }
         for index in &table.indexes {
             let address = Address::relation(oids::of(index.id));
             let constraint = index.constraint.then(|| Address::new(PG_CONSTRAINT, oids::unique_constraint(index)));
-            self.over(constraint.unwrap_or(address), index.positions());
+            self.depend_on_columns(constraint.unwrap_or(address), index.positions());
             self.rows.add(address, Internal, constraint);
         }
     }
@@ -108,13 +108,16 @@ impl DependencyCollector<'_> {
         let included = clauses.included.iter().filter_map(|name| table.position(name));
         if index.exclusion.is_some() {
             let constraint = Address::new(PG_CONSTRAINT, oids::exclusion_constraint(index));
-            self.over(constraint, index.keys.iter().filter_map(|key| table.key_column(key)).chain(included));
+            self.depend_on_columns(
+                constraint,
+                index.keys.iter().filter_map(|key| table.key_column(key)).chain(included),
+            );
             self.rows.add(address, Internal, [constraint]);
             let computed = index.keys.iter().filter(|key| table.key_column(key).is_none()).map(|key| &key.expr);
             let read = computed.chain(&index.predicate).flat_map(|text| table.read_by(text));
             self.rows.add(address, Auto, columns(table, read));
         } else {
-            self.over(address, texts().flat_map(|text| table.read_by(text)).chain(included));
+            self.depend_on_columns(address, texts().flat_map(|text| table.read_by(text)).chain(included));
             let has_column =
                 !clauses.included.is_empty() || index.keys.iter().any(|key| table.key_column(key).is_some());
             self.rows.add(address, Auto, (!has_column).then(|| table.address()));
@@ -132,13 +135,13 @@ impl DependencyCollector<'_> {
         let (catalog, table) = (self.catalog, self.table);
         for check in &table.checks {
             let address = Address::new(PG_CONSTRAINT, oids::of(check.id));
-            self.over(address, table.read_by(&check.expr));
+            self.depend_on_columns(address, table.read_by(&check.expr));
             self.rows.add(address, Normal, columns(table, table.read_by(&check.expr)));
             self.named_in(address, TextKind::Expression, &check.expr);
         }
         for key in &table.foreign_keys {
             let address = Address::new(PG_CONSTRAINT, oids::of(key.id));
-            self.over(address, key.columns.iter().copied());
+            self.depend_on_columns(address, key.columns.iter().copied());
             let count = if catalog.inherited_key(table, key).is_some() { 1 } else { usize::MAX };
             let constraint_for = |parent: &Table| {
                 parent.partition_constraint(key.id).map(|(id, _)| Address::new(PG_CONSTRAINT, oids::of(id)))
@@ -147,7 +150,7 @@ impl DependencyCollector<'_> {
                 let Ok(key) = catalog.key_within(key, parent) else { continue };
                 let dependent = constraint_for(parent).unwrap_or(address);
                 if dependent != address {
-                    self.over(dependent, key.columns.iter().copied());
+                    self.depend_on_columns(dependent, key.columns.iter().copied());
                     let above = catalog.partitioned(parent.id).and_then(constraint_for);
                     self.rows.add(dependent, Internal, [above.unwrap_or(address)]);
                 }

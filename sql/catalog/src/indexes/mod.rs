@@ -127,7 +127,7 @@ pub fn of(table: &TableDescriptor) -> impl Iterator<Item = Index<'_>> {
         primary(oids::primary_index(table), name, columns.chain(included).collect())
     });
     primary
-        .chain(table.indexes.iter().map(|index| plain(table, index)))
+        .chain(table.indexes.iter().map(|index| column_index(table, index)))
         .chain(table.expression_indexes.iter().map(|index| on_expressions(table, index)))
 }
 
@@ -141,7 +141,7 @@ fn column(table: &TableDescriptor, at: usize, key: Option<KeyClauses>) -> Column
     Column { name: own_column.name.clone(), number: own_column.id, column_type: own_column.column_type, key }
 }
 
-fn plain<'a>(table: &TableDescriptor, index: &'a IndexDescriptor) -> Index<'a> {
+fn column_index<'a>(table: &TableDescriptor, index: &'a IndexDescriptor) -> Index<'a> {
     let mut classes = table.annotations(AnnotationKind::OperatorClasses, index.id);
     let keys = index.columns.iter().map(|key| {
         let class = classes.next().filter(|name| !name.is_empty());

@@ -153,13 +153,13 @@ impl Acl {
         self.items.iter().any(|item| item.grantee == role || item.grantor == role)
     }
 
-    fn place(&self, like: &AclItem) -> Option<usize> {
+    fn position_of(&self, like: &AclItem) -> Option<usize> {
         self.items.iter().position(|item| (item.grantee, item.grantor) == (like.grantee, like.grantor))
     }
 
     /// Adds the privileges of `new` to the list, without the grant option checks that `grant` makes.
     pub fn add(&mut self, new: AclItem) {
-        match self.place(&new) {
+        match self.position_of(&new) {
             Some(at) => {
                 self.items[at].privileges |= new.privileges;
                 self.items[at].options |= new.options;
@@ -194,7 +194,7 @@ impl Acl {
     pub fn revoke(&mut self, gone: AclItem, cascade: bool, grantors: &Grantors<'_>) -> SqlResult<()> {
         let mut next = vec![gone];
         while let Some(gone) = next.pop() {
-            let Some(at) = self.place(&gone) else { continue };
+            let Some(at) = self.position_of(&gone) else { continue };
             let item = &mut self.items[at];
             let lost = item.options & (gone.options | gone.privileges);
             item.privileges &= !gone.privileges;

@@ -76,7 +76,7 @@ impl ReferencedRoutines {
 
 /// Returns the functions and operators among `objects`, plus those that their bodies may call, in dependency order.
 pub(crate) fn with_callees<'a>(objects: impl Iterator<Item = &'a Object>, catalog: &CatalogSnapshot) -> Vec<Object> {
-    let mut found = CalleeCollector { catalog, seen: Vec::new(), ordered: Vec::new() };
+    let mut found = CalleeCollector { catalog, visited: Vec::new(), ordered: Vec::new() };
     objects.filter(|object| is_called(object)).for_each(|object| found.object(object));
     // Also collect the functions that these functions' bodies may call. Such a callee need not precede its caller in
     // the list, because a string body is parsed only when it runs.
@@ -90,7 +90,7 @@ pub(crate) fn with_callees<'a>(objects: impl Iterator<Item = &'a Object>, catalo
 
 struct CalleeCollector<'a> {
     catalog: &'a CatalogSnapshot,
-    seen: Vec<u32>,
+    visited: Vec<u32>,
     ordered: Vec<Object>,
 }
 
@@ -102,10 +102,10 @@ impl CalleeCollector<'_> {
     }
 
     fn object(&mut self, object: &Object) {
-        if self.seen.contains(&object.id) {
+        if self.visited.contains(&object.id) {
             return;
         }
-        self.seen.push(object.id);
+        self.visited.push(object.id);
         let catalog = self.catalog;
         let needed = object.objects.iter().filter_map(|id| catalog.object(*id));
         needed.filter(|needed| is_called(needed)).for_each(|needed| self.object(needed));

@@ -204,7 +204,7 @@ impl CatalogSnapshot {
     /// Returns the ids of all tables, sequences and objects that may have this name. The name of an index or a foreign
     /// key yields its table.
     pub fn candidates(&self, name: &str) -> impl Iterator<Item = u32> + use<'_> {
-        self.directory.under(DirectoryKey::name(name))
+        self.directory.ids_under(DirectoryKey::name(name))
     }
 
     /// Returns the ids of all tables, sequences and objects whose name may occur in an SQL text with these
@@ -215,12 +215,12 @@ impl CatalogSnapshot {
 
     /// Returns the objects of one kind, ordered by id.
     pub fn of_kind(&self, kind: ObjectKind) -> impl Iterator<Item = &Object> {
-        self.directory.under(DirectoryKey::kind(kind)).filter_map(|id| self.object(id))
+        self.directory.ids_under(DirectoryKey::kind(kind)).filter_map(|id| self.object(id))
     }
 
     /// Returns the objects that depend on, or are part of, the table, sequence or object `id`, ordered by id.
     pub fn users_of(&self, id: u32) -> impl Iterator<Item = &Object> {
-        self.directory.under(DirectoryKey::MadeOf(id)).filter_map(|id| self.object(id))
+        self.directory.ids_under(DirectoryKey::MadeOf(id)).filter_map(|id| self.object(id))
     }
 
     /// Returns the ids of all objects with the same kind, schema and name as `object`, such as a function's overloads.
@@ -324,7 +324,7 @@ impl CatalogSnapshot {
     /// Returns the table that has this oid, or whose index or constraint has it.
     pub fn table_with(&self, oid: u32) -> Option<&Table> {
         let id = pg::oids::table_of(oid)?;
-        self.by_id(id).or_else(|| self.by_id(self.directory.under(DirectoryKey::Member(id)).next()?))
+        self.by_id(id).or_else(|| self.by_id(self.directory.ids_under(DirectoryKey::Member(id)).next()?))
     }
 
     /// Returns all tables, ordered by schema and name.
@@ -345,7 +345,7 @@ impl CatalogSnapshot {
     }
     /// Recomputes the cached list of referenced functions (`callable`) of each table whose expressions use object `id`.
     fn refresh_tables_naming(&mut self, id: u32) {
-        let naming = self.directory.under(DirectoryKey::MadeOf(id)).filter_map(|id| self.by_id(id));
+        let naming = self.directory.ids_under(DirectoryKey::MadeOf(id)).filter_map(|id| self.by_id(id));
         let stale = naming.filter(|table| table.family.callable != ReferencedRoutines::of_table(table, self));
         Vec::from_iter(stale.cloned()).into_iter().for_each(|table| self.put(table));
     }

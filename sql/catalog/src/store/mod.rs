@@ -274,7 +274,7 @@ pub async fn write(
 ) -> SqlResult<Version> {
     let (mut changes, (session, tables)) = (changes.clone(), locks.unwrap_or_default());
     let records = tables.iter().map(|table| holders_key(*table));
-    let mut others = Vec::from_iter(written(&changes).into_iter().map(|row| row.key));
+    let mut others = Vec::from_iter(catalog_writes(&changes).into_iter().map(|row| row.key));
     others.push(journal::slot(known_catalog.version + 1));
     others.extend(garbage::note_keys(&changes));
     let is_statistics =
@@ -305,7 +305,7 @@ pub async fn write(
         locked(txn, vec![journal::slot(newest + 1)]).await?;
     }
     set_counter(txn, CATALOG_VERSION, newest + 1)?;
-    let version = journal::write(txn, newest + 1, written(&changes))?;
+    let version = journal::write(txn, newest + 1, catalog_writes(&changes))?;
     changes.ended_values.iter().try_for_each(|id| txn.delete(id_key(SEQUENCE_VALUES, *id)))?;
     statistics.into_iter().try_for_each(|key| txn.delete(key))?;
     garbage::put(txn, owner, &changes)?;
@@ -313,7 +313,7 @@ pub async fn write(
 }
 
 /// Returns the system table rows to write or delete in order to store `changes`.
-fn written(changes: &CatalogChanges) -> Vec<RecordWrite> {
+fn catalog_writes(changes: &CatalogChanges) -> Vec<RecordWrite> {
     let row = |table, id, value| RecordWrite { key: id_key(table, id), value };
     let protections = changes.protections.iter().map(|(key, change)| RecordWrite {
         key: protection_key(*key),

@@ -24,7 +24,7 @@ pub struct Barriers {
     count: AtomicUsize,
     tables: Mutex<BTreeMap<u32, Vec<Holder>>>,
     /// For each locked table: when a waiting session last polled the stored lock record, and the number of polls.
-    looks: Mutex<BTreeMap<u32, (kv::Instant, u32)>>,
+    last_polls: Mutex<BTreeMap<u32, (kv::Instant, u32)>>,
     lowered: Notify,
     used_less: Notify,
 }
@@ -47,7 +47,7 @@ impl Barriers {
         }
         if holders.is_empty() {
             tables.remove(&table);
-            self.looks.lock().remove(&table);
+            self.last_polls.lock().remove(&table);
         }
         self.count.store(tables.len(), Ordering::SeqCst);
         drop(tables);
@@ -103,7 +103,7 @@ impl Barriers {
     pub fn claim_look(&self, table: u32, now: kv::Instant, interval: Duration) -> Option<u32> {
         let tables = self.tables.lock();
         tables.get(&table)?;
-        let mut looks = self.looks.lock();
+        let mut looks = self.last_polls.lock();
         let (last, count) = looks.entry(table).or_default();
         (*count == 0 || now.since(*last) >= interval).then(|| {
             (*last, *count) = (now, *count + 1);

@@ -32,7 +32,7 @@ pub(super) fn operator(function: u32) -> Option<Operator> {
 /// A class of mutually comparable types. Within a class, Arrow can be made to compare values exactly as PostgreSQL
 /// does.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Class {
+enum ComparisonClass {
     Integer,
     Float,
     Numeric,
@@ -46,21 +46,21 @@ enum Class {
     Key(u32),
 }
 
-fn class(form: ColumnType) -> Option<Class> {
+fn class(form: ColumnType) -> Option<ComparisonClass> {
     Some(match form.pg_type {
-        PgType::Int2 | PgType::Int4 | PgType::Int8 => Class::Integer,
-        PgType::Float4 | PgType::Float8 => Class::Float,
-        PgType::Numeric => Class::Numeric,
-        PgType::Text | PgType::Varchar | PgType::Name | PgType::Unknown => Class::Text,
-        PgType::Bpchar => Class::Blanks,
+        PgType::Int2 | PgType::Int4 | PgType::Int8 => ComparisonClass::Integer,
+        PgType::Float4 | PgType::Float8 => ComparisonClass::Float,
+        PgType::Numeric => ComparisonClass::Numeric,
+        PgType::Text | PgType::Varchar | PgType::Name | PgType::Unknown => ComparisonClass::Text,
+        PgType::Bpchar => ComparisonClass::Blanks,
         PgType::Bool
         | PgType::Bytea
         | PgType::Date
         | PgType::Timestamp
         | PgType::TimestampTz
         | PgType::Uuid
-        | PgType::Oid => Class::Own(form.pg_type),
-        other if pg::keys::has(other.oid()) => Class::Key(other.oid()),
+        | PgType::Oid => ComparisonClass::Own(form.pg_type),
+        other if pg::keys::has(other.oid()) => ComparisonClass::Key(other.oid()),
         _ => return None,
     })
 }
@@ -82,8 +82,8 @@ pub(super) fn pair(left: &ArrowEncoding, right: &ArrowEncoding) -> Option<(Df, D
     }
     let same = (left.expr.clone(), right.expr.clone());
     Some(match a {
-        Class::Text | Class::Own(_) => same,
-        Class::Integer => {
+        ComparisonClass::Text | ComparisonClass::Own(_) => same,
+        ComparisonClass::Integer => {
             let wide = |form: ColumnType| match form.pg_type {
                 PgType::Int2 => 0,
                 PgType::Int4 => 1,
@@ -96,15 +96,17 @@ pub(super) fn pair(left: &ArrowEncoding, right: &ArrowEncoding) -> Option<(Df, D
             };
             (widened(left), widened(right))
         }
-        Class::Float => (float_key(left), float_key(right)),
-        Class::Numeric => match (left.form.precision_scale(), right.form.precision_scale()) {
+        ComparisonClass::Float => (float_key(left), float_key(right)),
+        ComparisonClass::Numeric => match (left.form.precision_scale(), right.form.precision_scale()) {
             (Some((p, s)), Some((q, t))) if p - s + s.max(t) <= MAX_PRECISION && q - t + s.max(t) <= MAX_PRECISION => {
                 numbers((left, p, s), (right, q, t))
             }
             _ => (key(left), key(right)),
         },
-        Class::Blanks if left.form.max_characters().is_some() && right.form.max_characters().is_some() => same,
-        Class::Blanks | Class::Key(_) => (key(left), key(right)),
+        ComparisonClass::Blanks if left.form.max_characters().is_some() && right.form.max_characters().is_some() => {
+            same
+        }
+        ComparisonClass::Blanks | ComparisonClass::Key(_) => (key(left), key(right)),
     })
 }
 

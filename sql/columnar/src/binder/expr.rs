@@ -70,7 +70,7 @@ impl Binder<'_> {
     }
 
     /// If a lower plan node has already computed `expr`, returns the column that holds the result.
-    pub(super) fn done(&self, expr: &Expr) -> Option<ArrowEncoding> {
+    pub(super) fn computed_column(&self, expr: &Expr) -> Option<ArrowEncoding> {
         let level = self.levels.last()?;
         level
             .done
@@ -85,7 +85,7 @@ impl Binder<'_> {
 
     /// Binds a scalar expression.
     pub(super) fn scalar(&mut self, expr: &Expr) -> SqlResult<ArrowEncoding> {
-        if let Some(encoded) = self.done(expr) {
+        if let Some(encoded) = self.computed_column(expr) {
             return Ok(encoded);
         }
         let native = match &expr.kind {
@@ -129,7 +129,7 @@ impl Binder<'_> {
                 [a, b] => compare::distinct(*not, &self.scalar(a)?, &self.scalar(b)?).map(truth),
                 _ => None,
             },
-            ExprKind::ScalarArrayOp { func, any, args } => self.listed(*func, *any, args)?.map(truth),
+            ExprKind::ScalarArrayOp { func, any, args } => self.bind_array_comparison(*func, *any, args)?.map(truth),
             ExprKind::Func(_) if let Some((name, document, key)) = jsonb_field(expr) => {
                 let form = form_of(expr.ty)?;
                 Some(ArrowEncoding {
@@ -210,7 +210,7 @@ impl Binder<'_> {
     }
 
     /// Binds `x = ANY (list)` and `x <> ALL (list)`, where the list is an array constructor or a constant.
-    fn listed(&mut self, function: u32, any: bool, args: &[Expr]) -> SqlResult<Option<Df>> {
+    fn bind_array_comparison(&mut self, function: u32, any: bool, args: &[Expr]) -> SqlResult<Option<Df>> {
         let negated = match (compare::operator(function), any) {
             (Some(Operator::Eq), true) => false,
             (Some(Operator::NotEq), false) => true,

@@ -24,7 +24,7 @@ use super::{
 use crate::{scan::RegionTable, state};
 
 /// A bound FROM item: its DataFusion plan, and an expression for each of its columns.
-type Source = (LogicalPlanBuilder, Vec<ArrowEncoding>);
+type BoundFromItem = (LogicalPlanBuilder, Vec<ArrowEncoding>);
 
 impl Binder<'_> {
     /// Binds the FROM clause, and returns the join of its items.
@@ -76,7 +76,7 @@ impl Binder<'_> {
         .map_err(from_datafusion)
     }
 
-    fn relation(&mut self, relation: &Relation) -> SqlResult<Source> {
+    fn relation(&mut self, relation: &Relation) -> SqlResult<BoundFromItem> {
         match relation {
             Relation { subquery: Some(subquery), .. } => {
                 let source = self.query_in_from(subquery)?;
@@ -97,8 +97,8 @@ impl Binder<'_> {
     }
 
     /// Builds a UNION ALL over the scans of a table's partitions, or of a table and its inheritance children.
-    fn members(&mut self, named: &ColumnarTable) -> SqlResult<Source> {
-        let mut all: Option<Source> = None;
+    fn members(&mut self, named: &ColumnarTable) -> SqlResult<BoundFromItem> {
+        let mut all: Option<BoundFromItem> = None;
         for oid in &named.members {
             let member = self.block.tables.get(oid).ok_or_else(|| refused("such a table"))?;
             let (plan, columns) = self.table(member, &named.table)?;
@@ -123,7 +123,7 @@ impl Binder<'_> {
 
     /// Builds a scan of the table `stored`. `named` is the table in the FROM clause: `stored` itself, or an ancestor of
     /// it by partitioning or inheritance. Returns the scan with the visible columns of `named`.
-    fn table(&mut self, stored: &ColumnarTable, named: &Table) -> SqlResult<Source> {
+    fn table(&mut self, stored: &ColumnarTable, named: &Table) -> SqlResult<BoundFromItem> {
         let names = Vec::from_iter(stored.table.columns.iter().map(|column| self.name(stem(&column.name))));
         let provider = RegionTable::new(Arc::clone(&stored.table), &names, stored.statistics.clone());
         // If DataFusion knows the primary key, it can turn a scalar subquery with equalities on the whole key into a
@@ -140,7 +140,7 @@ impl Binder<'_> {
         Ok((plan, named.visible().map(read).collect::<Option<_>>().ok_or_else(|| refused("such a table"))?))
     }
 
-    fn values(&mut self, relation: &Relation, rows: &[Vec<Expr>]) -> SqlResult<Source> {
+    fn values(&mut self, relation: &Relation, rows: &[Vec<Expr>]) -> SqlResult<BoundFromItem> {
         let (mut fields, mut arrays, mut columns) = (Vec::new(), Vec::new(), Vec::new());
         for (at, declared) in relation.columns.iter().enumerate() {
             let (name, form) = (self.name("value"), form_of(declared.ty)?);
@@ -156,7 +156,7 @@ impl Binder<'_> {
 
     /// Binds a function in FROM. Only `generate_series` with constant integer arguments is supported; any other
     /// function fails with 0A000.
-    fn series(&mut self, function: &FromFunction) -> SqlResult<Source> {
+    fn series(&mut self, function: &FromFunction) -> SqlResult<BoundFromItem> {
         let other = || refused("such a function in FROM");
         let ([(Expr { kind: ExprKind::Func(call), ty, .. }, 1)], false) = (&function.calls[..], function.ordinality)
         else {

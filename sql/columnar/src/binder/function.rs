@@ -83,7 +83,8 @@ pub(super) fn call(name: &str, kernel: Kernel, arguments: Vec<ArrowEncoding>, fo
         Kernel::WideDecimal => Arc::new(Field::new("", wide_sum::DECIMAL, true)),
         _ => field("", form),
     };
-    ScalarUDF::new_from_impl(PgFunction { name: name.to_owned(), kernel, forms, form, gives, signature }).call(exprs)
+    ScalarUDF::new_from_impl(PgFunction { name: name.to_owned(), kernel, forms, form, result_field: gives, signature })
+        .call(exprs)
 }
 
 /// Whether an expression may raise an error for some row.
@@ -103,7 +104,7 @@ struct PgFunction {
     kernel: Kernel,
     forms: Vec<ColumnType>,
     form: ColumnType,
-    gives: FieldRef,
+    result_field: FieldRef,
     signature: Signature,
 }
 
@@ -141,10 +142,10 @@ impl ScalarUDFImpl for PgFunction {
         &self.signature
     }
     fn return_type(&self, _arguments: &[DataType]) -> Result<DataType> {
-        Ok(self.gives.data_type().clone())
+        Ok(self.result_field.data_type().clone())
     }
     fn return_field_from_args(&self, _arguments: ReturnFieldArgs) -> Result<FieldRef> {
-        Ok(Arc::clone(&self.gives))
+        Ok(Arc::clone(&self.result_field))
     }
     fn invoke_with_args(&self, arguments: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let one = arguments.args.iter().all(|argument| matches!(argument, ColumnarValue::Scalar(_)));

@@ -142,7 +142,7 @@ impl Binder<'_> {
                         | ExprKind::Grouping(_)
                 )
                 || is_column_or_its_field(expr)
-                || self.done(expr).is_some();
+                || self.computed_column(expr).is_some();
             if is_leaf {
                 let at = leaves
                     .iter()

@@ -59,7 +59,8 @@ impl Binder<'_> {
             left.columns.into_iter().zip(right.columns).zip(&query.set_op.as_ref().unwrap_or(op).columns)
         {
             // Both inputs already have the column types of the outermost set operation.
-            let (pair, _) = unified(vec![a.in_form(own(&a, *oid)?), b.in_form(own(&b, *oid)?)], *oid)?;
+            let (pair, _) =
+                unified(vec![a.in_form(storage_type(&a, *oid)?), b.in_form(storage_type(&b, *oid)?)], *oid)?;
             let mut pair = pair.into_iter();
             lefts.extend(pair.next());
             rights.extend(pair.next());
@@ -189,7 +190,7 @@ impl Binder<'_> {
 
 /// Returns the column type for storing `encoded` as a value of the type `oid`. If `encoded` already has that type, its
 /// type modifiers, such as a numeric's scale, are kept.
-fn own(encoded: &ArrowEncoding, oid: u32) -> SqlResult<ColumnType> {
+fn storage_type(encoded: &ArrowEncoding, oid: u32) -> SqlResult<ColumnType> {
     let plain = form_of(oid)?;
     Ok(if encoded.form.pg_type == plain.pg_type { encoded.form } else { plain })
 }

@@ -134,7 +134,7 @@ impl Arithmetic {
         match result_type {
             DataType::Decimal128(_, scale) => decimal(self.op, left, right, *scale),
             DataType::Float32 | DataType::Float64 => float(self.op, left, right),
-            integer => native(self.op, left, right).map_err(|error| external(named(error, integer))),
+            integer => native(self.op, left, right).map_err(|error| external(to_sql_error(error, integer))),
         }
     }
 }
@@ -149,7 +149,7 @@ fn native(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum) -> Result
     }
 }
 
-fn named(error: ArrowError, data_type: &DataType) -> SqlError {
+fn to_sql_error(error: ArrowError, data_type: &DataType) -> SqlError {
     match error {
         ArrowError::DivideByZero => SqlError::division_by_zero(),
         ArrowError::ArithmeticOverflow(_) => SqlError::out_of_range(match data_type {
@@ -167,7 +167,7 @@ fn float(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum) -> Result<
         Err(external(SqlError::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, format!("value out of range: {way}"))))
     };
     let (l, r) = (floats(left), floats(right));
-    let result = native(op, left, right).map_err(|error| external(named(error, &DataType::Float64)))?;
+    let result = native(op, left, right).map_err(|error| external(to_sql_error(error, &DataType::Float64)))?;
     let wide = arrow::compute::cast(&result, &DataType::Float64)?;
     let values = wide.as_primitive::<Float64Type>().values().iter().enumerate();
     for (row, value) in values.filter(|(_, value)| !value.is_normal()) {
@@ -187,31 +187,31 @@ fn float(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum) -> Result<
 }
 
 /// Gives access to an operand by row index. A scalar operand has the same value in every row.
-struct Rows<'a, T> {
+struct OperandRows<'a, T> {
     array: &'a dyn Array,
     scalar: bool,
     read: fn(&dyn Array, usize) -> T,
 }
 
-impl<T> Rows<'_, T> {
+impl<T> OperandRows<'_, T> {
     fn at(&self, row: usize) -> Option<T> {
         let row = if self.scalar { 0 } else { row };
         (!self.array.is_null(row)).then(|| (self.read)(self.array, row))
     }
 }
 
-fn floats(operand: &dyn ArrowDatum) -> Rows<'_, f64> {
+fn floats(operand: &dyn ArrowDatum) -> OperandRows<'_, f64> {
     let (array, scalar) = operand.get();
     let read = |array: &dyn Array, row: usize| match array.data_type() {
         DataType::Float32 => f64::from(array.as_primitive::<Float32Type>().value(row)),
         _ => array.as_primitive::<Float64Type>().value(row),
     };
-    Rows { array, scalar, read }
+    OperandRows { array, scalar, read }
 }
 
-fn decimals(operand: &dyn ArrowDatum) -> Rows<'_, i128> {
+fn decimals(operand: &dyn ArrowDatum) -> OperandRows<'_, i128> {
     let (array, scalar) = operand.get();
-    Rows { array, scalar, read: |array, row| array.as_primitive::<Decimal128Type>().value(row) }
+    OperandRows { array, scalar, read: |array, row| array.as_primitive::<Decimal128Type>().value(row) }
 }
 
 fn scale_of(operand: &dyn ArrowDatum) -> i8 {

@@ -24,7 +24,7 @@ const MOST_INPUTS: usize = 20;
 
 /// A tree of inner joins, flattened into its inputs and its conditions.
 #[derive(Default)]
-struct Graph {
+struct JoinGraph {
     inputs: Vec<LogicalPlan>,
     equalities: Vec<(Expr, Expr)>,
     others: Vec<Expr>,
@@ -32,7 +32,7 @@ struct Graph {
 
 /// Orders the joins of an optimised plan. The result has the same columns and rows.
 pub fn order(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
-    let mut graph = Graph::default();
+    let mut graph = JoinGraph::default();
     graph.add(&plan);
     if (2..=MOST_INPUTS).contains(&graph.inputs.len())
         && let Some(ordered) = graph.join(plan.schema().columns())?
@@ -107,7 +107,7 @@ fn can_move(plan: &LogicalPlan) -> bool {
     }
 }
 
-impl Graph {
+impl JoinGraph {
     fn add(&mut self, plan: &LogicalPlan) {
         if !can_move(plan) {
             return self.inputs.push(plan.clone());
@@ -129,7 +129,7 @@ impl Graph {
     }
 
     fn keys(&self, left: &LogicalPlan, right: &LogicalPlan) -> Vec<(Expr, Expr)> {
-        self.equalities.iter().filter_map(|equality| Graph::key(equality, left, right)).collect()
+        self.equalities.iter().filter_map(|equality| JoinGraph::key(equality, left, right)).collect()
     }
 
     /// Joins all inputs greedily. Returns `None` if, for example, two inputs have a column of the same name.
@@ -169,7 +169,7 @@ impl Graph {
     /// Joins two inputs on all conditions that read only their columns, and keeps the columns that are still needed.
     fn join_two(&mut self, left: LogicalPlan, right: LogicalPlan, output: &[Column]) -> Result<LogicalPlan> {
         let (on, both) = (self.keys(&left, &right), [&**left.schema(), right.schema()]);
-        self.equalities.retain(|equality| Graph::key(equality, &left, &right).is_none());
+        self.equalities.retain(|equality| JoinGraph::key(equality, &left, &right).is_none());
         let mixed = self.equalities.extract_if(.., |(one, other)| reads_only(one, &both) && reads_only(other, &both));
         let filter = conjunction(
             mixed

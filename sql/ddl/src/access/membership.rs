@@ -38,7 +38,7 @@ pub fn change(catalog: &CatalogSnapshot, roles: &mut Roles, change: &MembershipC
     Ok(notices)
 }
 
-fn place(roles: &Roles, like: Membership) -> Option<usize> {
+fn position_of(roles: &Roles, like: Membership) -> Option<usize> {
     roles.memberships.iter().position(|membership| (membership.role, membership.member) == (like.role, like.member))
 }
 
@@ -54,7 +54,7 @@ fn add(roles: &mut Roles, new: Membership) -> SqlResult<Option<SqlError>> {
     if roles.reached(new.role, false).contains(&new.member) {
         return invalid(format!("role \"{role}\" is a member of role \"{member}\""));
     }
-    match place(roles, new) {
+    match position_of(roles, new) {
         None => roles.memberships.push(new),
         Some(at) if new.admin && !roles.memberships[at].admin => roles.memberships[at] = new,
         Some(_) => {
@@ -67,7 +67,7 @@ fn add(roles: &mut Roles, new: Membership) -> SqlResult<Option<SqlError>> {
 
 /// Revokes a membership, or only its admin option if `gone.admin` is set.
 fn remove(roles: &mut Roles, gone: Membership) -> Option<SqlError> {
-    let Some(at) = place(roles, gone) else {
+    let Some(at) = position_of(roles, gone) else {
         let message =
             format!("role \"{}\" is not a member of role \"{}\"", roles.name_of(gone.member), roles.name_of(gone.role));
         return Some(SqlError::notice(Severity::Warning, SqlState::WARNING, message));

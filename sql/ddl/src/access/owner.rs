@@ -235,7 +235,7 @@ pub fn reassign(pending: &mut PendingDdl, role: u32, to: u32) -> SqlResult<()> {
 }
 
 /// Returns an object's kind and name, such as `table t`, for error messages about dependencies.
-fn described(catalog: &CatalogSnapshot, object: &Securable) -> String {
+fn describe_object(catalog: &CatalogSnapshot, object: &Securable) -> String {
     let is_plain = object.is_builtin() || object.class == Class::Database;
     match catalog.addresses_of(object).ok().filter(|_| !is_plain).and_then(|all| all.first().copied()) {
         Some(address) => catalog.described(address),
@@ -250,7 +250,7 @@ pub fn dependents(catalog: &CatalogSnapshot, role: u32) -> Vec<String> {
     protected.sort_by_key(|(object, _)| id_of(object.oid).or(object_of(object.oid)));
     let mut lines = Vec::new();
     for (object, protection) in protected.iter().filter(|(_, protection)| protection.mentions(role)) {
-        let description = described(catalog, object);
+        let description = describe_object(catalog, object);
         if protection.owner == role {
             lines.push(format!("owner of {description}"));
         } else {

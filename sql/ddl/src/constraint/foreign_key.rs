@@ -65,7 +65,7 @@ pub fn described(
         let message = "number of referencing and referenced columns for foreign key disagree";
         return Err(SqlError::new(SqlState::INVALID_FOREIGN_KEY, message));
     }
-    let name = named(catalog, child, clause.name.as_ref(), &columns, taken_names)?;
+    let name = choose_name(catalog, child, clause.name.as_ref(), &columns, taken_names)?;
     for (child_column, other) in columns.iter().zip(&referenced) {
         check_types(&name, (child, *child_column), (parent, *other))?;
     }
@@ -189,7 +189,7 @@ fn unique_index(parent: &TableDescriptor, columns: &[usize]) -> SqlResult<u32> {
     })
 }
 
-fn named(
+fn choose_name(
     catalog: &CatalogSnapshot,
     child: &TableDescriptor,
     explicit_name: Option<&String>,
@@ -326,7 +326,7 @@ pub async fn inherit(
     }
     let columns = positions(partition, &Vec::from_iter(key.columns.iter().map(|at| table.columns[*at].name.clone())))?;
     let name = match partition.has_constraint(&key.name) {
-        true => named(&pending.catalog, partition, None, &columns, &[])?,
+        true => choose_name(&pending.catalog, partition, None, &columns, &[])?,
         false => key.name.clone(),
     };
     let id = gateway.new_ids(1).await?;

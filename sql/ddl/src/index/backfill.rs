@@ -109,7 +109,7 @@ struct BackfillScan {
     rows: TableCodec,
     index: IndexCodec,
     /// For each column of the table, whether the index needs it decoded.
-    wanted: Vec<bool>,
+    wanted_columns: Vec<bool>,
     row: Vec<Datum>,
     scan: Scan,
 }
@@ -122,7 +122,7 @@ impl BackfillScan {
         let is_wanted = |at: usize| index.labels().is_some() || columns.iter().any(|column| column.at == at);
         let wanted_columns = (0..table.columns.len()).map(is_wanted).collect();
         let (rows, row) = (TableCodec::new(table), vec![Datum::Null; table.columns.len()]);
-        BackfillScan { rows, index, wanted: wanted_columns, row, scan }
+        BackfillScan { rows, index, wanted_columns, row, scan }
     }
 
     /// Scans the next batch of rows and returns their index entries; `None` at the end of the table.
@@ -135,7 +135,7 @@ impl BackfillScan {
         for (key, value) in page.rows {
             // NULLs are not stored, so decoding would leave the previous row's values in their place.
             self.row.fill(Datum::Null);
-            self.rows.decode_into(&key, StoredValue::Shared(&value), Some(&self.wanted), &mut self.row)?;
+            self.rows.decode_into(&key, StoredValue::Shared(&value), Some(&self.wanted_columns), &mut self.row)?;
             entries.extend(self.index.entries(&self.row, &key, &transaction.evaluator)?);
         }
         Ok(Some(entries))

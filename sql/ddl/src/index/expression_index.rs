@@ -123,7 +123,11 @@ pub(crate) fn retype(catalog: &CatalogSnapshot, table: &mut TableDescriptor) -> 
     Ok(())
 }
 
-fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &CreateIndex) -> SqlResult<ExpressionIndex> {
+fn build_descriptor(
+    catalog: &CatalogSnapshot,
+    table: &TableDescriptor,
+    create: &CreateIndex,
+) -> SqlResult<ExpressionIndex> {
     let method = access_method(catalog, create)?;
     crate::table::hint::check_method(create)?;
     let immutable = |text: &str, part: &str| immutable_type(catalog, table, text, part);
@@ -261,7 +265,7 @@ pub async fn create(
     }
     crate::constraint::exclusion::resolve(&pending.catalog, table, &mut bound)?;
     let create = &bound;
-    let mut on_expressions = ExpressionIndex { id, ..described(&pending.catalog, table, create)? };
+    let mut on_expressions = ExpressionIndex { id, ..build_descriptor(&pending.catalog, table, create)? };
     if has_class_terms(gateway, create, &on_expressions).await? {
         on_expressions.entries = IndexEntryKind::ClassTerms;
     }

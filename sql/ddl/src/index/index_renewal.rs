@@ -24,7 +24,7 @@ use crate::{
     PendingDdl, comment, index, object,
     partition::{
         DdlScope, check_keys,
-        partition_index::{add_link, change, copy, current, described, name_of_copy, set_incomplete},
+        partition_index::{add_link, change, copy, current, find_index, name_of_copy, set_incomplete},
     },
     table::alter,
 };
@@ -72,7 +72,7 @@ pub(crate) async fn run(
 
 /// Returns whether the index `id` reads one of these columns.
 fn reads(table: &TableDescriptor, id: u32, columns: &[&str]) -> bool {
-    let Some(index) = described(table, id) else { return false };
+    let Some(index) = find_index(table, id) else { return false };
     let is_named = |name: &String| columns.contains(&name.as_str());
     let mut texts = index.on_expressions.into_iter().flat_map(|expression_index| {
         expression_index.keys.iter().map(|key| &key.expr).chain(&expression_index.predicate)
@@ -89,7 +89,7 @@ fn notes(catalog: &CatalogSnapshot, table: &TableDescriptor, oid: u32) -> Vec<(u
 
 /// Returns what may differ between an index and those attached to it: the order of each key, and the parameters.
 fn options(table: &TableDescriptor, id: u32) -> Option<(Vec<[bool; 2]>, Vec<String>)> {
-    let index = described(table, id)?;
+    let index = find_index(table, id)?;
     let keys = index.columns.iter().filter_map(|column| column.key.as_ref());
     let parameters = index
         .on_expressions
@@ -107,7 +107,7 @@ fn release(
     is_orphan: bool,
 ) -> SqlResult<bool> {
     let (catalog, table) = (Arc::clone(&pending.catalog), current(pending, partition)?);
-    let Some(name) = described(&table, index_id).map(|index| index.name.to_owned()) else { return Ok(false) };
+    let Some(name) = find_index(&table, index_id).map(|index| index.name.to_owned()) else { return Ok(false) };
     let oid = oids::index(&table, index_id);
     for subject in [oid, oids::key_constraint(&table, index_id)] {
         notes(&catalog, &table, subject).into_iter().for_each(|(id, _)| pending.drop_object(id));
@@ -183,7 +183,7 @@ fn renew<'a>(
 /// If `table` still has an index for the index `above` of `parent`, gives it a generated name and returns its id.
 fn rename_copy(pending: &mut PendingDdl, table: &Table, parent: &Table, above: u32) -> SqlResult<Option<u32>> {
     let link = index_links(&pending.catalog, table).into_iter().find(|link| link.above == above);
-    let old = link.and_then(|link| described(table, link.own));
+    let old = link.and_then(|link| find_index(table, link.own));
     if let Some((old, name)) = old.zip(name_of_copy(&pending.catalog, table, parent, above)) {
         alter::rename_relation(pending, table, old.name, &name)?;
     }

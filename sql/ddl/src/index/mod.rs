@@ -91,7 +91,7 @@ pub fn read_unique(key: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<U
 }
 
 /// Returns the column name of an index key that is a plain column.
-fn plain(key: &IndexKey) -> SqlResult<String> {
+fn plain_column_name(key: &IndexKey) -> SqlResult<String> {
     key.column().map(str::to_owned).ok_or_else(|| SqlError::internal("a plain index has an expression"))
 }
 
@@ -242,7 +242,7 @@ pub async fn create(
             }
         };
     }
-    let mut index = described(&pending.catalog, &table, create)?;
+    let mut index = build_descriptor(&pending.catalog, &table, create)?;
     crate::table::hint::of_constraint(&create.parameters)?;
     if pending.catalog.has_relation(&table.schema, &index.name) {
         let duplicate = store::duplicate_relation(&index.name);
@@ -285,8 +285,12 @@ fn check_no_system_column(table: &TableDescriptor, create: &CreateIndex) -> SqlR
 }
 
 /// Builds the descriptor of the index that a CREATE INDEX defines. The caller assigns its id.
-fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &CreateIndex) -> SqlResult<IndexDescriptor> {
-    let names = create.keys.iter().map(plain).collect::<SqlResult<Vec<_>>>()?;
+fn build_descriptor(
+    catalog: &CatalogSnapshot,
+    table: &TableDescriptor,
+    create: &CreateIndex,
+) -> SqlResult<IndexDescriptor> {
+    let names = create.keys.iter().map(plain_column_name).collect::<SqlResult<Vec<_>>>()?;
     let positions = positions(&names, &table.columns, "")?;
     let column = |(at, key): (&usize, &IndexKey)| IndexColumn {
         at: *at,

@@ -37,7 +37,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// The transactions in which REINDEX writes its repairs.
 #[derive(Clone, Copy)]
-enum Destination<'a> {
+enum RepairTransactions<'a> {
     /// Write in the session's transaction, locking the index keys unless the table is invisible to other transactions.
     Transaction(&'a Txn, Option<&'a RowLocking>),
     /// Write each batch in a separate transaction, as REINDEX CONCURRENTLY does.
@@ -45,7 +45,7 @@ enum Destination<'a> {
 }
 
 /// The keys to write in an index, with their values. `None` deletes the key.
-type Writes = Vec<(Bytes, Option<Bytes>)>;
+type IndexWrites = Vec<(Bytes, Option<Bytes>)>;
 
 /// The rebuild of one index. Its methods fail with 23505 for duplicates in a unique index.
 #[derive(Clone, Copy)]
@@ -61,7 +61,7 @@ pub struct Rebuild<'a> {
 impl Rebuild<'_> {
     /// Rebuilds the index in `txn`, while no other transaction writes the table.
     pub async fn within(self, txn: &Txn, locking: Option<&RowLocking>) -> SqlResult<()> {
-        self.pass(txn, Destination::Transaction(txn, locking)).await.map(drop)
+        self.pass(txn, RepairTransactions::Transaction(txn, locking)).await.map(drop)
     }
 
     /// Rebuilds the index while others write, and makes it valid. `holder` has the table's SHARE UPDATE EXCLUSIVE lock.
@@ -92,7 +92,7 @@ impl Rebuild<'_> {
     /// maintain the index.
     pub async fn beside_writers(self, gateway: &Gateway) -> SqlResult<()> {
         for _ in 0..MAX_PASSES {
-            if !self.pass(&gateway.client().begin().await?, Destination::Batches(gateway)).await? {
+            if !self.pass(&gateway.client().begin().await?, RepairTransactions::Batches(gateway)).await? {
                 return Ok(());
             }
         }
@@ -104,9 +104,10 @@ impl Rebuild<'_> {
     }
 
     /// Repairs the differences between index and table that `txn` sees. Returns whether there were any.
-    async fn pass(self, txn: &Txn, destination: Destination<'_>) -> SqlResult<bool> {
+    async fn pass(self, txn: &Txn, destination: RepairTransactions<'_>) -> SqlResult<bool> {
         let (expected, missing) = self.sweep(txn, self.target.table.rows(), destination).await?;
-        let present = if matches!(destination, Destination::Transaction(..)) { expected } else { expected - missing };
+        let present =
+            if matches!(destination, RepairTransactions::Transaction(..)) { expected } else { expected - missing };
         if self.comparison(txn).entry_count().await? == present {
             return Ok(missing > 0);
         }
@@ -115,7 +116,7 @@ impl Rebuild<'_> {
 
     /// Scans `range`, which holds either the table's rows or the index's entries, and repairs the index accordingly.
     /// Returns the number of entries that the scanned rows need, and the number of repairs.
-    async fn sweep(self, txn: &Txn, range: KeyRange, destination: Destination<'_>) -> SqlResult<(usize, usize)> {
+    async fn sweep(self, txn: &Txn, range: KeyRange, destination: RepairTransactions<'_>) -> SqlResult<(usize, usize)> {
         let (mut batches, mut counts) = (Batches::new(&txn.as_statement(), range), (0, 0));
         while let Some(batch) = batches.next().await? {
             let keys = Vec::from_iter(batch.iter().map(|(key, _)| key.clone()));
@@ -123,8 +124,8 @@ impl Rebuild<'_> {
             counts = (counts.0 + expected, counts.1 + writes.len());
             match destination {
                 _ if writes.is_empty() => {}
-                Destination::Transaction(txn, locking) => write(txn, locking, writes).await?,
-                Destination::Batches(gateway) => self.commit_batches(gateway, &keys).await?,
+                RepairTransactions::Transaction(txn, locking) => write(txn, locking, writes).await?,
+                RepairTransactions::Batches(gateway) => self.commit_batches(gateway, &keys).await?,
             }
         }
         Ok(counts)
@@ -132,7 +133,7 @@ impl Rebuild<'_> {
 
     /// Returns the writes that repair the index for one batch, which holds either table rows or index entries. For a
     /// batch of rows, also returns how many index entries they should have.
-    async fn differences(self, txn: &Txn, batch: Vec<(Bytes, Bytes)>) -> SqlResult<(usize, Writes)> {
+    async fn differences(self, txn: &Txn, batch: Vec<(Bytes, Bytes)>) -> SqlResult<(usize, IndexWrites)> {
         let comparison = self.comparison(txn);
         if batch.first().is_some_and(|(key, _)| self.index.form().range().contains(key)) {
             return Ok((0, comparison.dangling(batch).await?.into_iter().map(|key| (key, None)).collect()));
@@ -187,7 +188,7 @@ impl Rebuild<'_> {
     }
 }
 
-async fn write(txn: &Txn, locking: Option<&RowLocking>, writes: Writes) -> SqlResult<()> {
+async fn write(txn: &Txn, locking: Option<&RowLocking>, writes: IndexWrites) -> SqlResult<()> {
     if let Some(locking) = locking {
         let keys = Vec::from_iter(writes.iter().map(|(key, _)| key.clone()));
         locking.lock(txn, &keys, RowLockMode::Update, true).await?;

@@ -37,7 +37,7 @@ pub struct AlterStoredType {
 
 /// The conversion to apply to each stored value of the type.
 #[derive(Clone)]
-enum Change {
+enum ValueChange {
     Label([String; 2]),
     /// For each attribute of the changed composite type: its type oid, and its old position if it had one.
     Attributes(Vec<(u32, Option<usize>)>),
@@ -101,24 +101,24 @@ impl AlterStoredType {
         };
         if self.label.is_none() {
             catalog::user_types::learn(&pending.catalog);
-            crate::table::typed_table::follow(place, pending, (before, changed), self.cascade).await?;
+            crate::table::typed_table::propagate_type_change(place, pending, (before, changed), self.cascade).await?;
         }
         let change = match &self.label {
-            Some(label) => Change::Label(label.clone()),
+            Some(label) => ValueChange::Label(label.clone()),
             None => {
                 let [old, new] = [before, &pending.catalog].map(|catalog| analyzer_catalog::about(changed.id, catalog));
                 let (old, new) = (old?.attributes(changed.id), new?.attributes(changed.id));
                 if old == new {
                     return Ok(());
                 }
-                Change::Attributes(
+                ValueChange::Attributes(
                     new.iter()
                         .map(|attribute| (attribute.1, old.iter().position(|old_attribute| old_attribute == attribute)))
                         .collect(),
                 )
             }
         };
-        Values { type_id: changed.id, change, catalog: Arc::new(before.clone()) }.convert(place, pending).await
+        ValueConverter { type_id: changed.id, change, catalog: Arc::new(before.clone()) }.convert(place, pending).await
     }
 }
 
@@ -137,20 +137,24 @@ pub(crate) async fn follow_table(
     let attributes = new.visible().map(|(_, column)| {
         (column.column_type.pg_type.oid(), old.visible().position(|(_, candidate)| candidate.id == column.id))
     });
-    let values = Values { type_id: id, change: Change::Attributes(attributes.collect()), catalog: Arc::clone(before) };
+    let values = ValueConverter {
+        type_id: id,
+        change: ValueChange::Attributes(attributes.collect()),
+        catalog: Arc::clone(before),
+    };
     catalog::user_types::learn(&pending.catalog);
     values.convert(place, pending).await
 }
 
 /// Converts stored values of the altered type, also where they are nested in arrays or composites.
 #[derive(Clone)]
-struct Values {
+struct ValueConverter {
     type_id: u32,
-    change: Change,
+    change: ValueChange,
     catalog: Arc<CatalogSnapshot>,
 }
 
-impl Values {
+impl ValueConverter {
     /// Rewrites each table that has values of the altered type.
     async fn convert(&self, place: DdlScope<'_>, pending: &mut PendingDdl) -> SqlResult<()> {
         // Bind the tables' expressions again, because a constant of the type may have become invalid.
@@ -167,7 +171,7 @@ impl Values {
             let mut keys = table.expression_indexes.iter().flat_map(|index| &index.keys);
             keys.any(|key| catalog.parts_of_type(key.column_type.pg_type.oid()).contains(&self.type_id))
         };
-        if matches!(self.change, Change::Attributes(_))
+        if matches!(self.change, ValueChange::Attributes(_))
             && let Some(table) = catalog.tables().filter(|table| !tables.contains_key(&table.id)).find(has_key)
         {
             let description =
@@ -187,7 +191,7 @@ impl Values {
         for at in columns {
             let column = &table.columns[*at];
             let (this, oid) = (self.clone(), column.column_type.pg_type.oid());
-            if matches!(self.change, Change::Attributes(_)) && table.read_by(bound).contains(at) {
+            if matches!(self.change, ValueChange::Attributes(_)) && table.read_by(bound).contains(at) {
                 return Err(SqlError::unsupported(format!(
                     "this change of the partition key \"{}.{}\"",
                     table.name, column.name
@@ -224,7 +228,7 @@ impl Values {
             (Some(b'c'), change) => {
                 let field = |rest: &mut &[u8]| number(rest).and_then(|oid| Ok((oid, self.field(oid, rest)?)));
                 let mut fields = (0..number(&mut rest)?).map(|_| field(&mut rest)).collect::<SqlResult<Vec<_>>>()?;
-                if let (Change::Attributes(attributes), true) = (change, is_changed) {
+                if let (ValueChange::Attributes(attributes), true) = (change, is_changed) {
                     let field_at = |at: &Option<usize>| at.and_then(|at| fields.get(at)).cloned();
                     fields = attributes
                         .iter()
@@ -234,7 +238,7 @@ impl Values {
                 out.put_u32(fields.len() as u32);
                 fields.into_iter().for_each(|(oid, field)| out.extend([&oid.to_be_bytes()[..], &field].concat()));
             }
-            (Some(b'e'), Change::Label([old, new])) => {
+            (Some(b'e'), ValueChange::Label([old, new])) => {
                 out.extend(if bytes == old.as_bytes() { new.as_bytes() } else { bytes })
             }
             _ => return Err(SqlError::unsupported("a change of the stored values of a type within a range")),

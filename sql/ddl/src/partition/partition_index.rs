@@ -43,7 +43,7 @@ pub(crate) fn current(pending: &PendingDdl, id: u32) -> SqlResult<Table> {
     pending.catalog.by_id(id).cloned().ok_or_else(|| SqlError::internal(format!("table {id} has gone")))
 }
 
-pub(crate) fn described(table: &TableDescriptor, id: u32) -> Option<Index<'_>> {
+pub(crate) fn find_index(table: &TableDescriptor, id: u32) -> Option<Index<'_>> {
     indexes::of(table).find(|index| index.oid == oids::index(table, id))
 }
 
@@ -73,13 +73,13 @@ fn has_same_definition(index: &Index<'_>, above: &Index<'_>) -> bool {
 
 /// Returns whether the index `link.own` of `table` has the definition of the index `link.above` of `parent`.
 fn matches(table: &TableDescriptor, parent: &TableDescriptor, link: IndexLink) -> bool {
-    let pair = described(table, link.own).zip(described(parent, link.above));
+    let pair = find_index(table, link.own).zip(find_index(parent, link.above));
     pair.is_some_and(|(index, above)| has_same_definition(&index, &above))
 }
 
 /// Returns the name of a key column of the primary key `above` that allows NULL in the partition `table`.
 fn nullable_key(table: &TableDescriptor, parent: &TableDescriptor, above: u32) -> Option<String> {
-    let key = described(parent, above).filter(|index| index.primary)?;
+    let key = find_index(parent, above).filter(|index| index.primary)?;
     let is_nullable = |name: &&String| table.position(name).is_some_and(|at| table.columns[at].nullable);
     key.key_names().find(is_nullable).cloned()
 }
@@ -241,7 +241,7 @@ pub(crate) fn name_of_copy(
     parent: &TableDescriptor,
     above: u32,
 ) -> Option<String> {
-    let (original, mut parts) = (described(parent, above)?, Vec::new());
+    let (original, mut parts) = (find_index(parent, above)?, Vec::new());
     for (at, name) in original.attribute_names(parent).into_iter().enumerate() {
         let is_computed = original.columns.get(at).is_some_and(|column| column.number == 0);
         let key =

@@ -27,7 +27,7 @@ use crate::{
 /// The phases of an ALTER TABLE, in execution order, as in PostgreSQL 15. Each subcommand belongs to one phase.
 /// Subcommands of the same phase run in the order in which they were written.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Pass {
+enum AlterTablePass {
     Drop,
     AlterType,
     /// DROP COLUMN, postponed until after ALTER COLUMN TYPE because a USING clause still needs to read the column.
@@ -43,35 +43,35 @@ enum Pass {
     Misc,
 }
 
-impl Pass {
+impl AlterTablePass {
     /// Returns the pass in which a subcommand runs. `converted` are the positions of the columns that USING reads.
     fn of(action: &AlterAction, table: &Table, converted: &[usize]) -> Self {
         match action {
             AlterAction::DropColumn { name, .. } if table.position(name).is_some_and(|at| converted.contains(&at)) => {
-                Pass::LateDrop
+                AlterTablePass::LateDrop
             }
-            AlterAction::DropColumn { .. } | AlterAction::DropConstraint { .. } => Pass::Drop,
-            AlterAction::AddColumn { .. } => Pass::AddColumn,
-            AlterAction::AddConstraint { .. } => Pass::AddConstraint,
+            AlterAction::DropColumn { .. } | AlterAction::DropConstraint { .. } => AlterTablePass::Drop,
+            AlterAction::AddColumn { .. } => AlterTablePass::AddColumn,
+            AlterAction::AddConstraint { .. } => AlterTablePass::AddConstraint,
             AlterAction::AlterColumn(_, action) => match action {
                 ColumnAction::DropDefault
                 | ColumnAction::DropNotNull
                 | ColumnAction::DropIdentity { .. }
-                | ColumnAction::DropExpression { .. } => Pass::Drop,
-                ColumnAction::SetType { .. } => Pass::AlterType,
-                ColumnAction::SetNotNull => Pass::NotNull,
-                ColumnAction::SetDefault(_) | ColumnAction::AddIdentity(_) => Pass::OtherConstraint,
-                ColumnAction::SetIdentity(_) => Pass::Misc,
+                | ColumnAction::DropExpression { .. } => AlterTablePass::Drop,
+                ColumnAction::SetType { .. } => AlterTablePass::AlterType,
+                ColumnAction::SetNotNull => AlterTablePass::NotNull,
+                ColumnAction::SetDefault(_) | ColumnAction::AddIdentity(_) => AlterTablePass::OtherConstraint,
+                ColumnAction::SetIdentity(_) => AlterTablePass::Misc,
             },
-            _ => Pass::Misc,
+            _ => AlterTablePass::Misc,
         }
     }
 
     fn of_constraint(constraint: &Constraint) -> Self {
         match constraint {
-            Constraint::Key(key) if key.using_index.is_some() => Pass::UsingIndex,
-            Constraint::Key(_) | Constraint::Exclusion(_) => Pass::AddIndex,
-            Constraint::Check(_) | Constraint::ForeignKey(_) => Pass::OtherConstraint,
+            Constraint::Key(key) if key.using_index.is_some() => AlterTablePass::UsingIndex,
+            Constraint::Key(_) | Constraint::Exclusion(_) => AlterTablePass::AddIndex,
+            Constraint::Check(_) | Constraint::ForeignKey(_) => AlterTablePass::OtherConstraint,
         }
     }
 }
@@ -199,9 +199,9 @@ pub(crate) async fn run_on(
     let altering = &AlterScope { gateway, transaction, session_snapshot, only, conversions: Conversions::default() };
     let actions = &without_superseded(&pending.catalog, table, actions)?;
     let (before, converted) = (Arc::clone(&pending.catalog), read_by_using(table, actions));
-    let (mut passes, mut notices) = (BTreeMap::<Pass, VecDeque<AlterAction>>::new(), Vec::new());
+    let (mut passes, mut notices) = (BTreeMap::<AlterTablePass, VecDeque<AlterAction>>::new(), Vec::new());
     for action in actions {
-        passes.entry(Pass::of(action, table, &converted)).or_default().push_back(action.clone());
+        passes.entry(AlterTablePass::of(action, table, &converted)).or_default().push_back(action.clone());
     }
     while let Some((pass, action)) = passes.iter_mut().find_map(|(pass, queue)| Some((*pass, queue.pop_front()?))) {
         let table = Arc::clone(pending.catalog.by_id(table.id).unwrap_or(table));
@@ -218,14 +218,14 @@ pub(crate) async fn run_on(
             continue;
         }
         let not_valid = matches!(action, AlterAction::AddConstraint { not_valid: true, .. });
-        for constraint in action.constraints().iter().filter(|_| pass <= Pass::AddConstraint) {
+        for constraint in action.constraints().iter().filter(|_| pass <= AlterTablePass::AddConstraint) {
             let later = AlterAction::AddConstraint { constraint: constraint.clone(), not_valid };
-            passes.entry(Pass::of_constraint(constraint)).or_default().push_back(later);
+            passes.entry(AlterTablePass::of_constraint(constraint)).or_default().push_back(later);
         }
-        if pass != Pass::AddConstraint {
+        if pass != AlterTablePass::AddConstraint {
             notices.extend(change_with_children(altering, pending, &table, &action).await?);
         }
-        if pass == Pass::AlterType && passes[&pass].is_empty() {
+        if pass == AlterTablePass::AlterType && passes[&pass].is_empty() {
             Box::pin(altering.conversions.run(gateway, pending, transaction)).await?;
             Box::pin(crate::index::index_renewal::run(place, pending, table.id, actions)).await?;
         }

@@ -70,7 +70,7 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &C
         design.table.primary_key = Some(free);
     }
     let references = std::mem::take(&mut design.references);
-    let mut table = made(gateway, pending, design, references.len()).await?;
+    let mut table = build_descriptor(gateway, pending, design, references.len()).await?;
     add_references(&pending.catalog, &mut table, &references)?;
     foreign_key::link(pending, &table);
     pending.create(Arc::new(table));
@@ -115,7 +115,7 @@ fn add_references(
 
 /// Assigns ids to a new table and its sequences, indexes and checks, and returns its descriptor. Adds the sequences to
 /// `pending`. `more` is the number of extra ids to reserve for the foreign keys that the caller will add.
-async fn made(
+async fn build_descriptor(
     gateway: &Gateway,
     pending: &mut PendingDdl,
     design: TableDefinition,

@@ -72,19 +72,19 @@ fn new_obstacle(old: &PlacementPolicy, new: &PlacementPolicy, stores: &[Store]) 
     fn if_changed<T: PartialEq + Clone + Default>(old: &T, new: &T) -> T {
         if old == new { T::default() } else { new.clone() }
     }
-    if obstacle(old, stores).is_none() {
-        return obstacle(new, stores);
+    if unsatisfiable_reason(old, stores).is_none() {
+        return unsatisfiable_reason(new, stores);
     }
     let changed = PlacementPolicy {
         replicas: if_changed(&old.replicas, &new.replicas),
         constraints: if_changed(&old.constraints, &new.constraints),
         leader_preference: if_changed(&old.leader_preference, &new.leader_preference),
     };
-    obstacle(&changed, stores)
+    unsatisfiable_reason(&changed, stores)
 }
 
 /// Returns why the stores cannot satisfy a policy, or `None` if they can.
-fn obstacle(policy: &PlacementPolicy, stores: &[Store]) -> Option<String> {
+fn unsatisfiable_reason(policy: &PlacementPolicy, stores: &[Store]) -> Option<String> {
     let PlacementPolicy { replicas, constraints, leader_preference } = policy;
     let has = |store: &Store, (key, value): (&str, &str)| store.labels.get(key).is_some_and(|label| label == value);
     let mut labels = constraints.labels().chain(leader_preference.labels());

@@ -151,14 +151,19 @@ pub async fn rewrite(
     }
     let mappings = rewrite.mappings(old);
     transaction.backend.begins_progress("ALTER TABLE", old.id, 0);
-    let mut copier =
-        Copier::new((gateway, &transaction.backend), old, rewrite, transaction.settings.clone(), transaction.evaluator);
+    let mut copier = RowCopier::new(
+        (gateway, &transaction.backend),
+        old,
+        rewrite,
+        transaction.settings.clone(),
+        transaction.evaluator,
+    );
     let copied = async {
         copier.copy(&reader).await?;
         gateway.statistics().follow_rewrite(old, &copier.target.table).await?;
         table::statistics::column::convert(gateway.client(), old, storage_id, &mappings).await?;
         if let Some(lock) = &transaction.late_lock {
-            copier.follow(reader, lock).await?;
+            copier.catch_up_and_finish(reader, lock).await?;
         }
         for index in &copier.target.table.indexes {
             crate::constraint::validate::unique(gateway, &copier.target.table, index).await?;
@@ -184,7 +189,7 @@ pub async fn rewrite(
 }
 
 /// Copies a table's rows, converted to the new definition, to the key prefix of the table's new descriptor.
-pub(crate) struct Copier<'a> {
+pub(crate) struct RowCopier<'a> {
     gateway: &'a Gateway,
     backend: &'a Backend,
     old: &'a TableDescriptor,
@@ -194,12 +199,12 @@ pub(crate) struct Copier<'a> {
     settings: FormatSettings,
     evaluator: SharedEvaluator<'a>,
     /// For each column of the new table, a stack of the sequence values that were reserved for it but not used yet.
-    drawn: Vec<Vec<i64>>,
+    sequence_values: Vec<Vec<i64>>,
     /// Whether the copy of a row has the original's `xmin`, because PostgreSQL would not have rewritten the table.
     keeps_xmin: bool,
 }
 
-impl<'a> Copier<'a> {
+impl<'a> RowCopier<'a> {
     pub(crate) fn new(
         (gateway, backend): (&'a Gateway, &'a Backend),
         old: &'a TableDescriptor,
@@ -211,7 +216,7 @@ impl<'a> Copier<'a> {
         let Rewrite { new, sources, checks } = rewrite;
         let (from, target) = (TableCodec::new(old), Target::for_rewrite(Arc::new(new), checks));
         let drawn = vec![Vec::new(); sources.len()];
-        Copier {
+        RowCopier {
             gateway,
             backend,
             old,
@@ -220,7 +225,7 @@ impl<'a> Copier<'a> {
             sources,
             settings,
             evaluator,
-            drawn,
+            sequence_values: drawn,
             keeps_xmin: keeps_visibility,
         }
     }
@@ -233,7 +238,7 @@ impl<'a> Copier<'a> {
         while let Some(page) = scan.next_page().await? {
             self.copy_rows(&mut writer, &page.rows).await?;
         }
-        for (source, left) in self.sources.iter().zip(&self.drawn) {
+        for (source, left) in self.sources.iter().zip(&self.sequence_values) {
             // If the sequence was created together with the new column, no other transaction can have used it. So
             // rewind the sequence to its first unused value, to avoid a gap.
             if let (Source::Drawn(sequence), Some(next)) = (source, left.last())
@@ -245,7 +250,7 @@ impl<'a> Copier<'a> {
         writer.finish().await.map_err(not_created)
     }
 
-    /// Returns a writer for [`Copier::copy_rows`]. Rows that do not keep their own `xmin` get this one.
+    /// Returns a writer for [`RowCopier::copy_rows`]. Rows that do not keep their own `xmin` get this one.
     pub(crate) fn writer(&self, xmin: Xmin) -> BulkWriter {
         let space = self.gateway.spill_space(self.backend);
         BulkWriter::new(self.gateway.client().clone(), self.target.clone(), xmin, &space)
@@ -254,7 +259,7 @@ impl<'a> Copier<'a> {
     /// Converts the stored keys and values of some rows of the old table, and adds them to `writer`.
     pub(crate) async fn copy_rows(&mut self, writer: &mut BulkWriter, rows: &[(Bytes, Bytes)]) -> SqlResult<()> {
         if !rows.is_empty() {
-            self.note().await?;
+            self.register_for_cleanup().await?;
         }
         for (key, value) in rows {
             let new_row = self.converted(key, value).await?;
@@ -267,7 +272,7 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    /// Like [`Copier::copy_rows`], but leaves out the rows that lie outside the bound of `partition` once converted.
+    /// Like [`RowCopier::copy_rows`], but leaves out the rows that lie outside the bound of `partition` once converted.
     /// Returns the number of the others.
     pub(crate) async fn copy_rows_within(
         &mut self,
@@ -288,15 +293,15 @@ impl<'a> Copier<'a> {
 
     /// Records the key range of the rewritten table for cleanup, so that it is deleted if this node dies. Must be
     /// called before the first row is written there.
-    async fn note(&self) -> SqlResult<()> {
+    async fn register_for_cleanup(&self) -> SqlResult<()> {
         let filled = garbage::Garbage::Storage(self.target.table.storage_id);
         self.gateway.note_garbage(filled).await
     }
 
     /// Completes an online rewrite whose rows were copied at the snapshot `copied`. Catches up with concurrent writes,
     /// then locks the table and copies the last changes.
-    async fn follow(&mut self, mut copied: Txn, lock: &LateLock) -> SqlResult<()> {
-        self.note().await?;
+    async fn catch_up_and_finish(&mut self, mut copied: Txn, lock: &LateLock) -> SqlResult<()> {
+        self.register_for_cleanup().await?;
         for _ in 0..MAX_ROUNDS {
             if self.catch_up(&mut copied).await? < CATCH_UP_ROWS {
                 break;
@@ -380,7 +385,9 @@ impl<'a> Copier<'a> {
         let (row, mut new_row) = (self.from.decode(key, value)?, Vec::with_capacity(self.sources.len()));
         for (at, source) in self.sources.iter().enumerate() {
             new_row.push(match source {
-                Source::Drawn(sequence) => next_of(self.gateway.client(), sequence, &mut self.drawn[at]).await?,
+                Source::Drawn(sequence) => {
+                    next_of(self.gateway.client(), sequence, &mut self.sequence_values[at]).await?
+                }
                 Source::RowId => Datum::Int8(self.gateway.row_ids().next().await?),
                 source => self.computed(source, &row)?,
             });

@@ -143,7 +143,7 @@ pub(crate) fn locks(catalog: &CatalogSnapshot, type_id: u32) -> Vec<(u32, Mode)>
 
 /// After ALTER TYPE has changed the attributes of `old`, changes the columns of its tables alike. Fails with 2BP01 if
 /// there are any and the statement lacks CASCADE.
-pub(crate) async fn follow(
+pub(crate) async fn propagate_type_change(
     place: DdlScope<'_>,
     pending: &mut PendingDdl,
     (before, old): (&CatalogSnapshot, &catalog::Object),

@@ -27,7 +27,7 @@ pub(super) struct LockRowsState {
     /// yet.
     locked: VecDeque<Option<LockedRow>>,
     /// The number of further rows that the consumer is certain to request.
-    wanted: u64,
+    rows_wanted: u64,
     /// The maximum number of rows in the next lock request. It shrinks after a request that met a conflicting lock.
     window: usize,
     /// Whether a FOR KEY SHARE request has had to wait for another transaction. That transaction may have changed the
@@ -42,7 +42,7 @@ impl Operator for LockRowsState {
         self.rows.rescan(demand.loose());
         self.locked.clear();
         self.window = BATCH_ROWS;
-        self.wanted = match demand {
+        self.rows_wanted = match demand {
             Demand::All if node.is_batched => u64::MAX,
             Demand::AtMost(rows) if node.is_batched => rows,
             _ => 0,
@@ -53,14 +53,14 @@ impl Operator for LockRowsState {
     fn next(&mut self, node: NodeRef<LockRows>, execution: &mut Execution) -> SqlResult<bool> {
         let session = execution.write_session()?;
         loop {
-            if self.locked.is_empty() && self.wanted > 1 {
+            if self.locked.is_empty() && self.rows_wanted > 1 {
                 self.lock_batch(&node, &session, execution)?;
             }
             if !self.rows.next(&node.input, execution)? {
                 return Ok(false);
             }
             if self.lock_current(&node, &session, execution)? {
-                self.wanted = self.wanted.saturating_sub(1);
+                self.rows_wanted = self.rows_wanted.saturating_sub(1);
                 return Ok(true);
             }
         }
@@ -69,7 +69,7 @@ impl Operator for LockRowsState {
 
 impl LockRowsState {
     fn lock_batch(&mut self, node: &LockRows, session: &WriteSession, execution: &mut Execution) -> SqlResult<()> {
-        let count = self.wanted.min(self.window as u64) as usize;
+        let count = self.rows_wanted.min(self.window as u64) as usize;
         self.rows.fill(&node.input, execution, count);
         let (txn, mut requests, mut places) = (session.reader.main(), Vec::new(), Vec::new());
         let parts = self.rows.len().min(count) * node.tables.len();
@@ -121,7 +121,9 @@ impl LockRowsState {
                 .ok_or_else(|| SqlError::internal("a locked row is in no table of its statement"))?;
             if session.reader.is_unpublished(member.storage_id) {
                 // Such a table needs no locks. But other statements may run between the rows of a cursor.
-                if self.wanted == 0 && execution.wait(has_changed_since(session.reader.txn(member.storage_id), &key))? {
+                if self.rows_wanted == 0
+                    && execution.wait(has_changed_since(session.reader.txn(member.storage_id), &key))?
+                {
                     return Ok(false);
                 }
                 continue;

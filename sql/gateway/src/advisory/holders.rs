@@ -62,12 +62,12 @@ pub fn decode(mut record: Bytes) -> Option<Vec<Holder>> {
 
 /// How many times a session holds a lock, by scope (session or transaction) and mode (0 exclusive, 1 shared).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Counts {
+struct HoldCounts {
     session: [u32; 2],
     transaction: [u32; 2],
 }
 
-impl Counts {
+impl HoldCounts {
     /// Returns whether the lock is held in the given mode, in either scope.
     fn has(&self, shared: bool) -> bool {
         self.session[usize::from(shared)] > 0 || self.transaction[usize::from(shared)] > 0
@@ -86,7 +86,7 @@ pub enum Scope {
 /// The advisory locks that a session holds.
 #[derive(Debug, Default)]
 pub struct HeldLocks {
-    locks: BTreeMap<Name, Counts>,
+    locks: BTreeMap<Name, HoldCounts>,
     /// The transaction-level locks in acquisition order, so that ROLLBACK TO can release the latest ones.
     order: Vec<(Name, bool)>,
 }
@@ -125,7 +125,7 @@ impl HeldLocks {
         let counts = self.locks.get_mut(&name)?;
         let count = &mut counts.session[usize::from(shared)];
         *count = count.checked_sub(1)?;
-        Some(self.settle(name, shared))
+        Some(self.after_release(name, shared))
     }
     /// Returns the number of transaction-level locks taken so far. A savepoint stores it, and ROLLBACK TO passes it to
     /// [`HeldLocks::end_since`].
@@ -139,7 +139,7 @@ impl HeldLocks {
         for (name, shared) in self.order.split_off(place.min(self.order.len())) {
             if let Some(counts) = self.locks.get_mut(&name) {
                 counts.transaction[usize::from(shared)] -= 1;
-                if self.settle(name, shared) {
+                if self.after_release(name, shared) {
                     gone.push(name);
                 }
             }
@@ -154,14 +154,14 @@ impl HeldLocks {
             if let Some(counts) = self.locks.get_mut(name) {
                 counts.session = [0, 0];
             }
-            self.settle(*name, was_shared)
+            self.after_release(*name, was_shared)
         };
         names.into_iter().filter(unlock).collect()
     }
 
     /// Cleans up after a release: removes the lock's entry if the session no longer holds it at all. Returns whether
     /// the lock was freed or downgraded, rather than still being held at least as strongly.
-    fn settle(&mut self, name: Name, shared: bool) -> bool {
+    fn after_release(&mut self, name: Name, shared: bool) -> bool {
         if self.locks.get(&name).is_some_and(|counts| !counts.has(true) && !counts.has(false)) {
             self.locks.remove(&name);
         }

@@ -205,7 +205,7 @@ impl SessionAdvisoryLocks {
             };
             (mode, on_locked)
         };
-        let owner = self.ask().await?;
+        let owner = self.begin_request().await?;
         let _taking = AcquireGuard { advisory: self, name, shared };
         match owner
             .lock_rows(
@@ -281,7 +281,7 @@ impl SessionAdvisoryLocks {
 
     /// Counts a new advisory lock request as in progress. Returns the helper transaction in which the request waits,
     /// and begins that transaction if necessary.
-    async fn ask(&self) -> SqlResult<Txn> {
+    async fn begin_request(&self) -> SqlResult<Txn> {
         let known_owner = self.state.lock().owner.clone();
         let begun = match known_owner {
             Some(owner) => owner,
@@ -295,14 +295,14 @@ impl SessionAdvisoryLocks {
         Ok(owner.clone())
     }
 
-    fn me(&self, shared: bool) -> Holder {
+    fn own_holder(&self, shared: bool) -> Holder {
         Holder { gateway: self.gateway, pid: self.pid, shared }
     }
 
     /// Adds this session to the lock's stored list of holders, after waiting until no live holder conflicts with it.
     /// Returns `false` if it would have to wait and `ask.wait` is false.
     async fn enter(&self, request: &AdvisoryRequest) -> SqlResult<bool> {
-        let (me, key) = (self.me(request.shared), request.name.holders(self.namespace));
+        let (me, key) = (self.own_holder(request.shared), request.name.holders(self.namespace));
         let until = self.state.lock().timeout.map(|limit| self.config.clock.now() + limit);
         let mut pause = FIRST_PAUSE;
         loop {
@@ -407,7 +407,7 @@ impl SessionAdvisoryLocks {
     }
 
     async fn try_leave(&self, names: &[Name], shared: &[Name]) -> SqlResult<bool> {
-        let (txn, me) = (self.config.client.begin().await?, self.me(true));
+        let (txn, me) = (self.config.client.begin().await?, self.own_holder(true));
         let mut left = Vec::new();
         for name in names {
             let mut holders = read(&txn, &name.holders(self.namespace)).await?;

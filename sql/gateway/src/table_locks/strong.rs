@@ -182,7 +182,7 @@ impl TableLocks {
             holders.retain(|other| other.session != self.me && !dead.contains(other));
             holders.push(me);
             if write(txn, table, &holders).await? {
-                self.bury(table, dead).await?;
+                self.clean_up_dead_holders(table, dead).await?;
                 return Ok(true);
             }
         }
@@ -225,7 +225,7 @@ impl TableLocks {
 
     /// Cleans up after lock holders whose sessions died. Publishes any schema change that they committed, and then
     /// tells all gateways that their locks are released.
-    async fn bury(&self, table: u32, dead: Vec<Holder>) -> SqlResult<()> {
+    async fn clean_up_dead_holders(&self, table: u32, dead: Vec<Holder>) -> SqlResult<()> {
         if dead.is_empty() {
             return Ok(());
         }

@@ -36,7 +36,7 @@ impl TableLocks {
     /// Waits until no strong (DDL) table lock blocks the request of `txn`. With NOWAIT, returns `false` if one does.
     pub async fn wait(&self, txn: &Txn, request: WeakLockRequest, ask: &TableLockRequest) -> SqlResult<bool> {
         if !ask.wait {
-            self.look(request, false).await?;
+            self.lower_stale_barriers(request, false).await?;
             return Ok(!self.is_stopped(request));
         }
         let key = [record::queue_key(request.table)];
@@ -82,14 +82,14 @@ impl TableLocks {
             pause = IDLE_PAUSE;
             if let Some(check_count) = barriers.claim_look(request.table, clock.now(), MAX_PAUSE / 2) {
                 pause = MAX_PAUSE;
-                self.look(request, check_count.is_multiple_of(LOOKS_FOR_DEAD)).await?;
+                self.lower_stale_barriers(request, check_count.is_multiple_of(LOOKS_FOR_DEAD)).await?;
             }
         }
     }
 
     /// Lowers this node's barriers (in-memory copies of DDL locks) on the table if their session is no longer in the
     /// stored list of holders. With `thorough`, also lowers those whose session has died.
-    async fn look(&self, request: WeakLockRequest, thorough: bool) -> SqlResult<()> {
+    async fn lower_stale_barriers(&self, request: WeakLockRequest, thorough: bool) -> SqlResult<()> {
         // List the barriers before reading the stored holders. Otherwise a lock taken between the two reads would have
         // a barrier but no holder, and its barrier would be lowered by mistake.
         let seen = self.catalog.barriers().on(request.table);

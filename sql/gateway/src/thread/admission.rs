@@ -104,7 +104,7 @@ impl Drop for Slot {
 }
 
 /// The CPU usage of a thread's running statement.
-struct Usage {
+struct CpuUsage {
     admission: &'static Admission,
     /// The CPU slot that the thread holds, and when it was granted.
     slot: Option<(Slot, Instant)>,
@@ -123,10 +123,10 @@ struct Usage {
     pause: Duration,
 }
 
-impl Usage {
+impl CpuUsage {
     fn of_short(admission: &'static Admission) -> Self {
         (admission.threads.runs_short)();
-        Usage {
+        CpuUsage {
             admission,
             slot: None,
             time: Duration::ZERO,
@@ -168,10 +168,10 @@ impl Usage {
 
 thread_local! {
     /// The CPU usage of this thread's statement. `None` without admission control, as in the simulator.
-    static USAGE: RefCell<Option<Usage>> = const { RefCell::new(None) };
+    static USAGE: RefCell<Option<CpuUsage>> = const { RefCell::new(None) };
 }
 
-fn with_usage<T>(change: impl FnOnce(&mut Usage) -> T) -> Option<T> {
+fn with_usage<T>(change: impl FnOnce(&mut CpuUsage) -> T) -> Option<T> {
     USAGE.with_borrow_mut(|usage| usage.as_mut().map(change))
 }
 
@@ -179,7 +179,7 @@ fn with_usage<T>(change: impl FnOnce(&mut Usage) -> T) -> Option<T> {
 pub(super) fn occupy(slot: Slot) {
     let admission = slot.admission;
     USAGE.with_borrow_mut(|usage| {
-        let usage = usage.get_or_insert_with(|| Usage::of_short(admission));
+        let usage = usage.get_or_insert_with(|| CpuUsage::of_short(admission));
         usage.slot = Some((slot, admission.clock.now()));
     });
 }
@@ -230,6 +230,6 @@ pub(super) fn reset_usage() {
     }
     with_usage(|usage| match usage.slices {
         0 => (usage.slot, usage.time, usage.cpu_time, usage.checks) = (None, Duration::ZERO, None, 0),
-        _ => *usage = Usage::of_short(usage.admission),
+        _ => *usage = CpuUsage::of_short(usage.admission),
     });
 }

@@ -76,7 +76,7 @@ impl OrderedSet {
         for fraction in fractions {
             let Value::Float8(fraction) = *fraction else { continue };
             rupg_func::check_percentile(fraction)?;
-            let place = self.place(fraction);
+            let place = self.percentile_position(fraction);
             self.samples.extend([place.floor(), place.ceil()].map(|at| (at as u64, Value::Null)));
         }
         self.direct_arguments = direct_arguments;
@@ -85,7 +85,7 @@ impl OrderedSet {
 
     /// Returns the 0-based position of the percentile `fraction` among the sorted inputs. For `percentile_cont` it may
     /// lie between two inputs, such as 1.5.
-    fn place(&self, fraction: f64) -> f64 {
+    fn percentile_position(&self, fraction: f64) -> f64 {
         match self.method {
             Method::PercentileDisc => (fraction * self.count as f64).ceil().max(1.0) - 1.0,
             _ => fraction * (self.count as f64 - 1.0),
@@ -155,7 +155,7 @@ impl OrderedSet {
     /// an array, each fraction is replaced.
     fn replace_fractions(&self, value: &mut Value) -> Result<()> {
         let place = match value {
-            Value::Float8(fraction) => self.place(*fraction),
+            Value::Float8(fraction) => self.percentile_position(*fraction),
             Value::Array(array) => {
                 return array.values.iter_mut().flatten().try_for_each(|element| self.replace_fractions(element));
             }

@@ -112,7 +112,7 @@ struct WideSums {
 }
 
 fn widen(number: &Numeric) -> Result<BigDecimal> {
-    pg15::shown(number).parse().map_err(|_| super::wrong_input())
+    pg15::numeric_text(number).parse().map_err(|_| super::wrong_input())
 }
 
 impl WideSums {

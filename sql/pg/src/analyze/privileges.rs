@@ -57,7 +57,7 @@ impl Authorship {
 
 /// Returns whose privileges `perm` is checked against. `Some(oid)` means the owner of that view, or of that table with
 /// a rule. `None` means the current user.
-pub(crate) fn through(perm: &PermInfo) -> Option<u32> {
+pub(crate) fn checked_as(perm: &PermInfo) -> Option<u32> {
     Some(perm.check_as).filter(|view| *view != 0)
 }
 
@@ -84,7 +84,7 @@ pub(crate) fn check(query: &Query, names: &AnalyzerCatalog, authority: &dyn Auth
         authority.check_relation(&RelationUse {
             relation: if is_system(perm.relid) { system::shown_oid(perm.relid) } else { perm.relid },
             name: names.catalog().relation(perm.relid).map_or("", |relation| &relation.name),
-            through: through(perm),
+            through: checked_as(perm),
             required: perm.required,
             selected: &perm.selected,
             inserted: &perm.inserted,

@@ -56,7 +56,7 @@ type Conditions = Vec<(Option<String>, Expr)>;
 
 /// Where a query's rows come from, which decides the row security policies that apply to its relations.
 #[derive(Clone, Copy)]
-enum Source<'a> {
+enum RowSource<'a> {
     /// The query only reads its relations.
     Read,
     /// The query belongs to this UPDATE, DELETE or MERGE. Its first relation is the target table, and its other
@@ -81,7 +81,7 @@ pub(crate) fn apply(
 ) -> Result<()> {
     let mut applies = false;
     for perm in &query.perms {
-        applies |= authority.policies(perm.relid, privileges::through(perm))?.is_some();
+        applies |= authority.policies(perm.relid, privileges::checked_as(perm))?.is_some();
     }
     if !applies {
         return Ok(());
@@ -93,14 +93,14 @@ pub(crate) fn apply(
     let rule_conditions = if let Authorship::Rules { conditions, .. } = authorship { &conditions[..] } else { &[] };
     let rules = authorship.rule_relations().iter();
     let mut rewrite =
-        Rewrite { runtime, names, authority, perms, funcs, expanding: Vec::new(), rules, rule_conditions };
+        PolicyRewriter { runtime, names, authority, perms, funcs, expanding: Vec::new(), rules, rule_conditions };
     let through = rewrite.rules.next().copied();
     rewrite.statement(query, through)?;
     (query.perms, query.funcs) = (rewrite.perms, rewrite.funcs);
     Ok(())
 }
 
-struct Rewrite<'a> {
+struct PolicyRewriter<'a> {
     runtime: &'a dyn rupg_analyze::Env,
     names: &'a AnalyzerCatalog,
     authority: &'a dyn Authority,
@@ -117,50 +117,53 @@ struct Rewrite<'a> {
     rule_conditions: &'a [(u32, Range<usize>)],
 }
 
-impl Rewrite<'_> {
+impl PolicyRewriter<'_> {
     /// Adds the row security policies to a query or a data-modifying statement. `through` selects the role whose
     /// policies apply: the owner of the relation with that oid, or the current user if it is `None`.
     fn statement(&mut self, query: &mut Query, through: Option<u32>) -> Result<()> {
-        let Some(mut write) = query.write.take() else { return self.query(query, through, Source::Read) };
-        let source = if write.kind == WriteKind::Insert { Source::Read } else { Source::Target(&write) };
+        let Some(mut write) = query.write.take() else { return self.query(query, through, RowSource::Read) };
+        let source = if write.kind == WriteKind::Insert { RowSource::Read } else { RowSource::Target(&write) };
         self.query(query, through, source)?;
-        clauses_mut(&mut write).try_for_each(|clause| self.query(clause, through, Source::Given))?;
+        clauses_mut(&mut write).try_for_each(|clause| self.query(clause, through, RowSource::Given))?;
         query.ctes.extend(self.checks(&write, through)?);
         query.write = Some(write);
         Ok(())
     }
 
-    fn query(&mut self, query: &mut Query, through: Option<u32>, source: Source<'_>) -> Result<()> {
+    fn query(&mut self, query: &mut Query, through: Option<u32>, source: RowSource<'_>) -> Result<()> {
         query.exprs_mut().into_iter().try_for_each(|expr| self.subqueries(expr, through))?;
         query.ctes.iter_mut().try_for_each(|cte| self.statement(&mut cte.query, through))?;
         for at in 0..query.relations.len() {
-            let source =
-                if at > 0 && matches!(source, Source::Target(_) | Source::RuleRows) { Source::Read } else { source };
+            let source = if at > 0 && matches!(source, RowSource::Target(_) | RowSource::RuleRows) {
+                RowSource::Read
+            } else {
+                source
+            };
             let locked = query.row_marks.iter().any(|mark| mark.relation == at);
             let fires_rule = crate::compat::rules::rule_rows::is_rule_rows(&query.relations[at]);
             let Relation { oid, subquery, cte, .. } = &mut query.relations[at];
             let conditions = match (subquery, source) {
                 (Some(view), _) if *oid != 0 => {
                     let outside = std::mem::take(&mut self.rule_conditions);
-                    self.query(view, self.reader_in(*oid), Source::Read)?;
+                    self.query(view, self.reader_in(*oid), RowSource::Read)?;
                     self.rule_conditions = outside;
                     Vec::new()
                 }
                 (Some(inner), _) if fires_rule => {
                     let through = self.rules.next().copied();
-                    self.query(inner, through, Source::RuleRows).map(|()| Vec::new())?
+                    self.query(inner, through, RowSource::RuleRows).map(|()| Vec::new())?
                 }
                 (Some(inner), _) => self.query(inner, through, source).map(|()| Vec::new())?,
                 _ if id_of(*oid).is_none() || cte.is_some() => continue,
-                (None, Source::Given) => continue,
-                (None, Source::Target(write)) => self.of_target(write, through)?,
-                (None, Source::RuleRows) => {
+                (None, RowSource::Given) => continue,
+                (None, RowSource::Target(write)) => self.of_target(write, through)?,
+                (None, RowSource::RuleRows) => {
                     let mut own_perms =
-                        self.perms.iter().filter(|perm| perm.relid == *oid && privileges::through(perm) == through);
+                        self.perms.iter().filter(|perm| perm.relid == *oid && privileges::checked_as(perm) == through);
                     let is_updated = own_perms.any(|perm| perm.required & UPDATE.1 != 0);
                     self.of_read(*oid, through, locked || is_updated)?
                 }
-                (None, Source::Read) => self.of_read(*oid, through, locked)?,
+                (None, RowSource::Read) => self.of_read(*oid, through, locked)?,
             };
             if !conditions.is_empty() {
                 add_gate(query, at, conditions)?;
@@ -176,7 +179,7 @@ impl Rewrite<'_> {
             if let (ExprKind::SubLink(link), 0, Ok(())) = (&mut expr.kind, depth, &result) {
                 let rule = self.rule_conditions.iter().find(|(_, text)| text.contains(&location));
                 let through = rule.map(|(relation, _)| *relation).or(through);
-                result = self.query(&mut link.query, through, Source::Read);
+                result = self.query(&mut link.query, through, RowSource::Read);
             }
             depth > 0
         });
@@ -193,7 +196,8 @@ impl Rewrite<'_> {
         // Find the roles that read `table` from the statement's privilege entries, because the query tree may not show
         // them. For example, a write through a view inlines the view's subqueries, but they still run as the view's
         // owner.
-        let readers: Vec<_> = self.perms.iter().filter(|perm| perm.relid == table).map(privileges::through).collect();
+        let readers: Vec<_> =
+            self.perms.iter().filter(|perm| perm.relid == table).map(privileges::checked_as).collect();
         let readers = if readers.is_empty() || readers.contains(&through) { vec![through] } else { readers };
         let required: &[_] =
             if locked { &[(UPDATE, Clause::Using), (SELECT, Clause::Using)] } else { &[(SELECT, Clause::Using)] };
@@ -210,7 +214,7 @@ impl Rewrite<'_> {
             WriteKind::Merge => u32::MAX,
         };
         let perms = || self.perms.iter().filter(|perm| perm.relid == write.table && perm.required & bits != 0);
-        let mut writers: Vec<_> = perms().filter(|_| write.views > 0).map(privileges::through).collect();
+        let mut writers: Vec<_> = perms().filter(|_| write.views > 0).map(privileges::checked_as).collect();
         if writers.is_empty() {
             writers.push(through);
         }

@@ -29,7 +29,7 @@ impl AnalyzerCatalog {
             (namespace, name),
             columns.map(|(name, oid)| Column::new(name, oid, -1, 0)).into(),
         )?;
-        self.note(namespace, schema, name)
+        self.record_relation_name(namespace, schema, name)
     }
 
     /// Adds the table with this catalog id. `uniques` holds its primary key, which GROUP BY relies on, and the other
@@ -113,7 +113,7 @@ impl AnalyzerCatalog {
         let catalog = self.catalog_mut();
         catalog.set_next_oid(others);
         self.forget_types();
-        self.note(namespace, schema, name)?;
+        self.record_relation_name(namespace, schema, name)?;
         let table = qualified(schema, name);
         let own_key = self.use_builtin_classes(oid_of(id))?;
         self.add_uniques(&table, columns, uniques)?;

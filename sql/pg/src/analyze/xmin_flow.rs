@@ -37,7 +37,7 @@ impl Statement {
         }
         runtime.activate();
         let (calls, scope) = Default::default();
-        let mut flow = Flow { runtime, follows_all_calls, calls, depth: 0, scope, misuse: None };
+        let mut flow = TaintAnalysis { runtime, follows_all_calls, calls, depth: 0, scope, misuse: None };
         flow.statement(&self.query, Vec::new());
         let hint = "xmin identifies a row version. Compare it only with an earlier value of xmin.";
         flow.misuse.map_or(Ok(()), |feature| Err(not_yet(&feature).with_hint(hint)))
@@ -56,7 +56,7 @@ fn has_xmin_in_definitions(names: &AnalyzerCatalog) -> bool {
 
 /// The tainted values that the expressions of one statement can read.
 #[derive(Default)]
-struct Scope {
+struct TaintScope {
     parameters: Taints,
     /// For each enclosing query, innermost last: the columns of its relations, and whether each is a user's table.
     levels: Vec<Vec<(Taints, bool)>>,
@@ -69,14 +69,14 @@ struct Scope {
     has_tainted_value: bool,
 }
 
-struct Flow<'a> {
+struct TaintAnalysis<'a> {
     runtime: &'a Runtime<'a>,
     /// Whether a function may return a tainted value even if it gets none.
     follows_all_calls: bool,
     /// The results of the functions visited so far, by oid and arguments.
     calls: BTreeMap<(u32, Taints), Taints>,
     depth: usize,
-    scope: Scope,
+    scope: TaintScope,
     /// The name of the unsupported feature, once one is found.
     misuse: Option<String>,
 }
@@ -104,7 +104,7 @@ fn orders_operands(expr: &Expr) -> bool {
     }
 }
 
-impl Flow<'_> {
+impl TaintAnalysis<'_> {
     fn refuse_order(&mut self, is_tainted: bool) {
         if is_tainted {
             self.misuse.get_or_insert_with(|| "the order of xmin".to_owned());
@@ -112,7 +112,7 @@ impl Flow<'_> {
     }
 
     fn statement(&mut self, query: &Query, parameters: Taints) -> Taints {
-        let outer = std::mem::replace(&mut self.scope, Scope { parameters, ..Scope::default() });
+        let outer = std::mem::replace(&mut self.scope, TaintScope { parameters, ..TaintScope::default() });
         let result = self.query(query);
         let mut functions = query.funcs.iter().filter_map(|oid| tree::function(*oid));
         if std::mem::replace(&mut self.scope, outer).has_tainted_value

@@ -324,7 +324,7 @@ impl AnalyzerCatalog {
     }
 
     /// Looks up a relation that was just created, and records its schema and name under its oid.
-    pub(crate) fn note(&mut self, namespace: u32, schema: &str, name: &str) -> Result<()> {
+    pub(crate) fn record_relation_name(&mut self, namespace: u32, schema: &str, name: &str) -> Result<()> {
         let found = self.catalog.relation_by_name(namespace, name);
         let oid = found.ok_or_else(|| Error::internal(format!("{schema}.{name} was not made")))?.oid;
         self.call(oid, schema, name);

@@ -66,11 +66,11 @@ impl Collator {
             TextForm::Padded => self.sort_key(text.trim_end_matches(' ')),
             TextForm::Caseless => self.sort_key(&folded(text)),
             TextForm::Jsonb => {
-                let prefixed = |literal: &str| joined(&self.sort_key(&unescaped(literal)), &literal[1..]);
+                let prefixed = |literal: &str| with_hex_key(&self.sort_key(&unescaped(literal)), &literal[1..]);
                 return with_strings(text, |literal| format!("\"{}", prefixed(literal)));
             }
         };
-        joined(&key, text)
+        with_hex_key(&key, text)
     }
 
     /// Returns a value with `change` applied to each of its texts that has a collator. `changed_type` gives the new
@@ -110,7 +110,7 @@ fn folded(text: &str) -> String {
 }
 
 /// Returns `key` in hexadecimal digits, a blank, and `text`.
-fn joined(key: &[u8], text: &str) -> String {
+fn with_hex_key(key: &[u8], text: &str) -> String {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let mut all = String::with_capacity(2 * key.len() + 1 + text.len());
     for byte in key {

@@ -10,7 +10,7 @@ use rupg_common::Error;
 use rupg_sql::nodes::{FuncCall, Node};
 use rupg_types::{Record, Value, oid};
 
-use super::source::scope::Scope;
+use super::source::scope::NameScope;
 use crate::parse::{
     parsed::{not_yet, parse},
     tokens::{Edits, Tokens},
@@ -97,7 +97,7 @@ pub(crate) fn takes_any_array(call: &FuncCall) -> bool {
 }
 
 /// Like [`cast_arguments`] for one call in the text of a definition, which the rupg library analyses by itself.
-pub(crate) fn correct(call: &FuncCall, scope: &Scope<'_>, tokens: &Tokens<'_>, edits: &mut Edits) {
+pub(crate) fn correct(call: &FuncCall, scope: &NameScope<'_>, tokens: &Tokens<'_>, edits: &mut Edits) {
     if takes_any_array(call)
         && let Some(Some(array)) = call.args.first()
         && scope.type_of(array) == Some(oid::ANYARRAY)

@@ -12,7 +12,7 @@ use rupg_analyze::{Env, Expr, ExprKind, Query, types};
 use rupg_sql::nodes::Node;
 use rupg_types::oid;
 
-use super::source::scope::Scope;
+use super::source::scope::NameScope;
 use crate::{
     extensions::base_type,
     parse::{
@@ -63,7 +63,7 @@ fn literal_type(type_oid: u32, env: &dyn Env) -> Option<LiteralType> {
 
 /// Finds the types of the untyped operands of the COLLATE clauses in a query or a write. The result is empty if the
 /// trial analysis fails.
-pub(crate) fn types_in(statement: &Node, scope: &Scope<'_>) -> LiteralTypes {
+pub(crate) fn types_in(statement: &Node, scope: &NameScope<'_>) -> LiteralTypes {
     let is_open = |number: i32| {
         let declared = usize::try_from(number - 1).ok().and_then(|at| scope.parameters.get(at));
         declared.is_none_or(|of| matches!(*of, 0 | oid::UNKNOWN))

@@ -10,11 +10,11 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::{ColumnRef, Node};
 use rupg_types::oid;
 
-use super::source::scope::Scope;
+use super::source::scope::NameScope;
 use crate::parse::tokens::{Edits, Tokens};
 
 /// Rewrites `alias` or `alias.*` to `alias.column` where it refers to a scalar function's value.
-pub(crate) fn correct(reference: &mut ColumnRef, scope: &Scope<'_>, tokens: &Tokens<'_>, edits: &mut Edits) {
+pub(crate) fn correct(reference: &mut ColumnRef, scope: &NameScope<'_>, tokens: &Tokens<'_>, edits: &mut Edits) {
     let (name, length) = match &reference.fields[..] {
         [Some(Node::String(name))] => (name, 1),
         [Some(Node::String(name)), Some(Node::A_Star(_))] => (name, 3),

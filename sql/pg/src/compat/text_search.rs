@@ -14,7 +14,7 @@ const SEPARATOR: char = '\x7f';
 
 /// The kind of text that a text search function takes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Input {
+pub(crate) enum TextSearchInput {
     /// A document or a query, as for `to_tsvector` and `to_tsquery`.
     Text,
     /// A document from which `ts_headline` returns excerpts.
@@ -25,13 +25,15 @@ pub(crate) enum Input {
 
 /// Returns the kind of text that the text search function with this oid takes. Returns `None` for a function that uses
 /// neither the text search parser nor a dictionary.
-pub(crate) fn input_of(function: u32) -> Option<Input> {
+pub(crate) fn input_of(function: u32) -> Option<TextSearchInput> {
     match function {
         // The oids of `to_tsvector`, `to_tsquery` and their variants, and of `@@` with a text operand.
-        3745..=3747 | 3749..=3751 | 3760 | 3761 | 4209..=4216 | 5001 | 5006 | 5007 | 5009 => Some(Input::Text),
-        3743 | 3744 | 3754 | 3755 | 4201..=4208 => Some(Input::Headline),
+        3745..=3747 | 3749..=3751 | 3760 | 3761 | 4209..=4216 | 5001 | 5006 | 5007 | 5009 => {
+            Some(TextSearchInput::Text)
+        }
+        3743 | 3744 | 3754 | 3755 | 4201..=4208 => Some(TextSearchInput::Headline),
         // The oid of `ts_lexize`.
-        3723 => Some(Input::Word),
+        3723 => Some(TextSearchInput::Word),
         _ => None,
     }
 }
@@ -56,15 +58,17 @@ pub(crate) fn folded_token(token: &str, rules: LetterRules) -> String {
     if rules == LetterRules::Turkic { LetterRules::Unicode.fold(&with_dotless_i(token)) } else { rules.fold(token) }
 }
 
-fn fold(sign: char, input: Input) -> char {
+fn fold(sign: char, input: TextSearchInput) -> char {
     // Match the C library's `iswalpha`: it treats the digits of non-Latin scripts as letters, but not fractions,
     // superscripts or circled numbers.
     let is_digit = || sign.is_numeric() && !matches!(sign, '\0'..='\u{ff}' | '\u{2000}'..='\u{33ff}');
     match sign {
         _ if sign.is_ascii() => sign,
-        _ if input == Input::Word || sign.is_alphabetic() || is_digit() || zero_width(sign.into()) => lower(sign),
+        _ if input == TextSearchInput::Word || sign.is_alphabetic() || is_digit() || zero_width(sign.into()) => {
+            lower(sign)
+        }
         '\u{a0}' | '\u{2007}' | '\u{202f}' => SEPARATOR,
-        _ if sign.is_whitespace() && input == Input::Text => ' ',
+        _ if sign.is_whitespace() && input == TextSearchInput::Text => ' ',
         _ => SEPARATOR,
     }
 }
@@ -116,7 +120,7 @@ pub(crate) fn with_folded(
 pub(crate) fn split(function: u32, call: &Call<'_>, parser: &Value, text: &str) -> Result<Vec<(i32, String)>> {
     let kernel = rupg_func::set_kernel(function).ok_or_else(|| Error::internal("ts_parse has no body"))?;
     let has_classes = LetterRules::of_session(call.session) != LetterRules::Ascii;
-    let separates = |sign: char| has_classes && fold(sign, Input::Headline) == SEPARATOR;
+    let separates = |sign: char| has_classes && fold(sign, TextSearchInput::Headline) == SEPARATOR;
     let folded = String::from_iter(text.chars().map(|sign| if separates(sign) { SEPARATOR } else { sign }));
     let mut originals = text.chars().filter(|sign| separates(*sign));
     let mut restore = |sign: char| if sign == SEPARATOR { originals.next().unwrap_or(sign) } else { sign };

@@ -66,12 +66,12 @@ struct FromItem {
     /// The wait policy (such as NOWAIT) of the FOR UPDATE or FOR SHARE that covers this item. `None` if the item's own
     /// SELECT has no such clause.
     policy: Option<WaitPolicy>,
-    shape: Shape,
+    shape: SelectClauses,
 }
 
 /// Four flags that tell whether a SELECT has LIMIT, ORDER BY, OFFSET and WHERE. They help to tell apart two subqueries
 /// that lock the same table name.
-type Shape = [bool; 4];
+type SelectClauses = [bool; 4];
 
 fn from_items(source: Node) -> Vec<FromItem> {
     let root = match source {
@@ -174,7 +174,12 @@ fn assign_block(query: &mut Query, items: &[FromItem], outer: Option<WaitPolicy>
 ///
 /// If several subqueries lock that name, `shape` selects one: it tells which of LIMIT, ORDER BY, OFFSET and WHERE the
 /// wanted subquery has.
-fn find_policy(items: &[FromItem], name: &str, shape: Shape, outer: Option<WaitPolicy>) -> Result<Option<WaitPolicy>> {
+fn find_policy(
+    items: &[FromItem],
+    name: &str,
+    shape: SelectClauses,
+    outer: Option<WaitPolicy>,
+) -> Result<Option<WaitPolicy>> {
     for compared in 0..=shape.len() {
         let candidates = items.iter().filter(|item| item.name == name && item.shape[..compared] == shape[..compared]);
         let mut policies = candidates.filter_map(|item| item.policy.max(outer));

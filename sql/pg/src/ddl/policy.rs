@@ -76,7 +76,7 @@ impl PolicyStatement {
     /// Converts a parsed statement, or returns `None` if it is not about a policy.
     pub(crate) fn of(parsed: &ParsedStatement) -> Option<Self> {
         let clauses = |roles: &[Option<Node>]| {
-            let [using, check] = [token::USING, token::CHECK].map(|word| behind(parsed.text(), word));
+            let [using, check] = [token::USING, token::CHECK].map(|word| parenthesized_after(parsed.text(), word));
             PolicyClauses { roles: role_names(roles), using, check }
         };
         let (name, table, action) = match &parsed.node {
@@ -121,7 +121,7 @@ impl PolicyStatement {
 }
 
 /// Returns the parenthesized text after the first top-level occurrence of `keyword`.
-fn behind(text: &str, keyword: u16) -> Option<String> {
+fn parenthesized_after(text: &str, keyword: u16) -> Option<String> {
     let mut lexer = Lexer::new(text);
     let (mut depth, mut last, mut start) = (0, 0, None);
     loop {

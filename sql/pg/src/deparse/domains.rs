@@ -47,7 +47,7 @@ pub struct AlterDomain {
 }
 
 /// Returns the text after the first token of this kind, up to the end of the statement.
-fn behind(text: &str, kind: u16) -> Result<String> {
+fn text_after(text: &str, kind: u16) -> Result<String> {
     let (mut lexer, mut range) = (Lexer::new(text), None::<(usize, usize)>);
     loop {
         let token = lexer.next_token()?;
@@ -86,7 +86,7 @@ impl AlterDomain {
                 let constraint = owned(alter.name.as_deref());
                 let change = match (alter.subtype, &alter.def) {
                     (AlterDomainType::AD_AlterDefault, default) => DomainChange::Default(
-                        default.as_ref().map(|_| behind(statement.text(), token::DEFAULT)).transpose()?,
+                        default.as_ref().map(|_| text_after(statement.text(), token::DEFAULT)).transpose()?,
                     ),
                     (AlterDomainType::AD_SetNotNull, _) => DomainChange::NotNull(true),
                     (AlterDomainType::AD_DropNotNull, _) => DomainChange::NotNull(false),

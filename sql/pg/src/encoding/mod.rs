@@ -8,46 +8,46 @@ use std::{borrow::Cow, sync::OnceLock};
 
 use rupg_common::{Error, Result, SqlState};
 
-use self::table::{Form, Table, push_code};
+use self::table::{ByteLayout, Table, push_code};
 
 /// The encodings that need a conversion: PostgreSQL's name, the label of the nearest encoding in `encoding_rs`, and the
 /// form.
-const CONVERTED: &[(&str, &str, Form)] = &[
-    ("LATIN1", "windows-1252", Form::Single),
-    ("LATIN2", "iso-8859-2", Form::Single),
-    ("LATIN3", "iso-8859-3", Form::Single),
-    ("LATIN4", "iso-8859-4", Form::Single),
-    ("LATIN5", "windows-1254", Form::Single),
-    ("LATIN6", "iso-8859-10", Form::Single),
-    ("LATIN7", "iso-8859-13", Form::Single),
-    ("LATIN8", "iso-8859-14", Form::Single),
-    ("LATIN9", "iso-8859-15", Form::Single),
-    ("LATIN10", "iso-8859-16", Form::Single),
-    ("ISO_8859_5", "iso-8859-5", Form::Single),
-    ("ISO_8859_6", "iso-8859-6", Form::Single),
-    ("ISO_8859_7", "iso-8859-7", Form::Single),
-    ("ISO_8859_8", "iso-8859-8", Form::Single),
-    ("KOI8R", "koi8-r", Form::Single),
-    ("KOI8U", "koi8-u", Form::Single),
-    ("WIN866", "ibm866", Form::Single),
-    ("WIN874", "windows-874", Form::Single),
-    ("WIN1250", "windows-1250", Form::Single),
-    ("WIN1251", "windows-1251", Form::Single),
-    ("WIN1252", "windows-1252", Form::Single),
-    ("WIN1253", "windows-1253", Form::Single),
-    ("WIN1254", "windows-1254", Form::Single),
-    ("WIN1255", "windows-1255", Form::Single),
-    ("WIN1256", "windows-1256", Form::Single),
-    ("WIN1257", "windows-1257", Form::Single),
-    ("WIN1258", "windows-1258", Form::Single),
-    ("SJIS", "shift_jis", Form::ShiftJis),
-    ("EUC_JP", "euc-jp", Form::EucJp),
-    ("EUC_CN", "gbk", Form::Euc),
-    ("EUC_KR", "euc-kr", Form::Euc),
-    ("GBK", "gbk", Form::Double),
-    ("UHC", "euc-kr", Form::Double),
-    ("BIG5", "big5", Form::Double),
-    ("GB18030", "gb18030", Form::Gb18030),
+const CONVERTED: &[(&str, &str, ByteLayout)] = &[
+    ("LATIN1", "windows-1252", ByteLayout::Single),
+    ("LATIN2", "iso-8859-2", ByteLayout::Single),
+    ("LATIN3", "iso-8859-3", ByteLayout::Single),
+    ("LATIN4", "iso-8859-4", ByteLayout::Single),
+    ("LATIN5", "windows-1254", ByteLayout::Single),
+    ("LATIN6", "iso-8859-10", ByteLayout::Single),
+    ("LATIN7", "iso-8859-13", ByteLayout::Single),
+    ("LATIN8", "iso-8859-14", ByteLayout::Single),
+    ("LATIN9", "iso-8859-15", ByteLayout::Single),
+    ("LATIN10", "iso-8859-16", ByteLayout::Single),
+    ("ISO_8859_5", "iso-8859-5", ByteLayout::Single),
+    ("ISO_8859_6", "iso-8859-6", ByteLayout::Single),
+    ("ISO_8859_7", "iso-8859-7", ByteLayout::Single),
+    ("ISO_8859_8", "iso-8859-8", ByteLayout::Single),
+    ("KOI8R", "koi8-r", ByteLayout::Single),
+    ("KOI8U", "koi8-u", ByteLayout::Single),
+    ("WIN866", "ibm866", ByteLayout::Single),
+    ("WIN874", "windows-874", ByteLayout::Single),
+    ("WIN1250", "windows-1250", ByteLayout::Single),
+    ("WIN1251", "windows-1251", ByteLayout::Single),
+    ("WIN1252", "windows-1252", ByteLayout::Single),
+    ("WIN1253", "windows-1253", ByteLayout::Single),
+    ("WIN1254", "windows-1254", ByteLayout::Single),
+    ("WIN1255", "windows-1255", ByteLayout::Single),
+    ("WIN1256", "windows-1256", ByteLayout::Single),
+    ("WIN1257", "windows-1257", ByteLayout::Single),
+    ("WIN1258", "windows-1258", ByteLayout::Single),
+    ("SJIS", "shift_jis", ByteLayout::ShiftJis),
+    ("EUC_JP", "euc-jp", ByteLayout::EucJp),
+    ("EUC_CN", "gbk", ByteLayout::Euc),
+    ("EUC_KR", "euc-kr", ByteLayout::Euc),
+    ("GBK", "gbk", ByteLayout::Double),
+    ("UHC", "euc-kr", ByteLayout::Double),
+    ("BIG5", "big5", ByteLayout::Double),
+    ("GB18030", "gb18030", ByteLayout::Gb18030),
 ];
 
 /// The table of each of [`CONVERTED`], built at its first use.
@@ -67,17 +67,17 @@ enum Kind {
     Converted(usize),
 }
 
-fn shown(bytes: &[u8]) -> String {
+fn format_bytes(bytes: &[u8]) -> String {
     Vec::from_iter(bytes.iter().map(|byte| format!("0x{byte:02x}"))).join(" ")
 }
 
 fn invalid(encoding: &str, bytes: &[u8]) -> Error {
-    let message = format!("invalid byte sequence for encoding \"{encoding}\": {}", shown(bytes));
+    let message = format!("invalid byte sequence for encoding \"{encoding}\": {}", format_bytes(bytes));
     Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, message)
 }
 
 fn untranslatable(bytes: &[u8], from: &str, to: &str) -> Error {
-    let character = format!("character with byte sequence {} in encoding \"{from}\"", shown(bytes));
+    let character = format!("character with byte sequence {} in encoding \"{from}\"", format_bytes(bytes));
     Error::new(SqlState::UNTRANSLATABLE_CHARACTER, format!("{character} has no equivalent in encoding \"{to}\""))
 }
 
@@ -113,11 +113,11 @@ impl Encoding {
 
     /// Returns whether the encoding is not UTF-8, and has characters of several bytes.
     pub(crate) fn is_multibyte(self) -> bool {
-        matches!(self.0, Kind::Converted(at) if CONVERTED[at].2 != Form::Single)
+        matches!(self.0, Kind::Converted(at) if CONVERTED[at].2 != ByteLayout::Single)
     }
 
     /// Returns what converting `bytes` needs; `None` if they stay as they are.
-    fn conversion(self, bytes: &[u8]) -> Option<(Form, &'static Table)> {
+    fn conversion(self, bytes: &[u8]) -> Option<(ByteLayout, &'static Table)> {
         let Kind::Converted(at) = self.0 else { return None };
         let (name, label, form) = CONVERTED[at];
         let standard = || encoding_rs::Encoding::for_label(label.as_bytes()).expect("the Encoding Standard has it");
@@ -157,7 +157,8 @@ impl Encoding {
 
     /// Counts the characters of text in this encoding, which must be multibyte. Fails with 22021 for malformed bytes.
     pub(crate) fn count(self, mut rest: &[u8]) -> Result<usize> {
-        let (form, mut count) = (if let Kind::Converted(at) = self.0 { CONVERTED[at].2 } else { Form::Single }, 0);
+        let (form, mut count) =
+            (if let Kind::Converted(at) = self.0 { CONVERTED[at].2 } else { ByteLayout::Single }, 0);
         while !rest.is_empty() {
             let code = rest.split_off(..form.length(rest).min(rest.len())).unwrap_or_default();
             if !matches!(code, [1..=0x7f]) && !form.is_valid(code) {
@@ -193,7 +194,7 @@ impl Encoding {
     /// Replaces the characters that this encoding writes as ASCII, as SJIS writes `¥` as `\`. Text must pass through
     /// this before its special characters are escaped.
     pub fn fold_ascii(self, text: &mut String) {
-        let Some((Form::ShiftJis, table)) = self.conversion(text.as_bytes()) else { return };
+        let Some((ByteLayout::ShiftJis, table)) = self.conversion(text.as_bytes()) else { return };
         let ascii = |character: char| table.code(character).and_then(char::from_u32).filter(char::is_ascii);
         *text = text.chars().map(|character| ascii(character).unwrap_or(character)).collect();
     }

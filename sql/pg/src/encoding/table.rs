@@ -9,7 +9,7 @@ const DIFFERENCES: &str = include_str!("differences.txt");
 
 /// How the bytes of an encoding form characters. In all forms a byte below 0x80 that starts a character is ASCII.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum ByteLayout {
     Single,
     ShiftJis,
     EucJp,
@@ -20,13 +20,13 @@ pub(super) enum Form {
     Gb18030,
 }
 
-impl Form {
+impl ByteLayout {
     /// Returns the length of the character at the start of `rest`, which may be more than `rest` has.
     pub fn length(self, rest: &[u8]) -> usize {
         match (self, rest) {
-            (Form::Single, _) | (_, [0..=0x7f, ..]) | (Form::ShiftJis, [0xa1..=0xdf, ..]) => 1,
-            (Form::EucJp, [0x8f, ..]) => 3,
-            (Form::Gb18030, [_, b'0'..=b'9', ..]) => 4,
+            (ByteLayout::Single, _) | (_, [0..=0x7f, ..]) | (ByteLayout::ShiftJis, [0xa1..=0xdf, ..]) => 1,
+            (ByteLayout::EucJp, [0x8f, ..]) => 3,
+            (ByteLayout::Gb18030, [_, b'0'..=b'9', ..]) => 4,
             _ => 2,
         }
     }
@@ -34,20 +34,20 @@ impl Form {
     /// Returns whether the bytes of a character beyond ASCII are well-formed, even if no character is assigned to them.
     pub fn is_valid(self, code: &[u8]) -> bool {
         match (self, code) {
-            (Form::Single, [_]) | (Form::ShiftJis, [0xa1..=0xdf]) => true,
-            (Form::ShiftJis, [0x81..=0x9f | 0xe0..=0xfc, 0x40..=0x7e | 0x80..=0xfc]) => true,
-            (Form::EucJp, [0x8e, 0xa1..=0xdf] | [0x8f, 0xa1..=0xfe, 0xa1..=0xfe]) => true,
-            (Form::EucJp | Form::Euc, [0xa1..=0xfe, 0xa1..=0xfe]) => true,
-            (Form::Double, [0x80..=0xff, 1..=0xff]) => true,
-            (Form::Gb18030, [0x81..=0xfe, 0x40..=0x7e | 0x80..=0xfe]) => true,
-            _ => self == Form::Gb18030 && matches!(code, [0x81..=0xfe, b'0'..=b'9', 0x81..=0xfe, b'0'..=b'9']),
+            (ByteLayout::Single, [_]) | (ByteLayout::ShiftJis, [0xa1..=0xdf]) => true,
+            (ByteLayout::ShiftJis, [0x81..=0x9f | 0xe0..=0xfc, 0x40..=0x7e | 0x80..=0xfc]) => true,
+            (ByteLayout::EucJp, [0x8e, 0xa1..=0xdf] | [0x8f, 0xa1..=0xfe, 0xa1..=0xfe]) => true,
+            (ByteLayout::EucJp | ByteLayout::Euc, [0xa1..=0xfe, 0xa1..=0xfe]) => true,
+            (ByteLayout::Double, [0x80..=0xff, 1..=0xff]) => true,
+            (ByteLayout::Gb18030, [0x81..=0xfe, 0x40..=0x7e | 0x80..=0xfe]) => true,
+            _ => self == ByteLayout::Gb18030 && matches!(code, [0x81..=0xfe, b'0'..=b'9', 0x81..=0xfe, b'0'..=b'9']),
         }
     }
 }
 
 /// The characters of an encoding beyond ASCII. A code is a character's bytes, read as a big-endian number.
 pub(super) struct Table {
-    form: Form,
+    form: ByteLayout,
     standard: &'static encoding_rs::Encoding,
     characters: BTreeMap<u32, char>,
     codes: BTreeMap<char, u32>,
@@ -89,9 +89,10 @@ fn pairs(name: &str, kind: &str) -> Vec<(u32, char)> {
 
 impl Table {
     /// Builds the table of the encoding that PostgreSQL calls `name`.
-    pub fn new(name: &str, form: Form, standard: &'static encoding_rs::Encoding) -> Self {
+    pub fn new(name: &str, form: ByteLayout, standard: &'static encoding_rs::Encoding) -> Self {
         let (mut characters, mut bytes) = (BTreeMap::new(), Vec::new());
-        let longer = [0x8100..=0xfefe, 0x8f_a1a1..=0x8f_fefe].into_iter().filter(|_| form != Form::Single).flatten();
+        let longer =
+            [0x8100..=0xfefe, 0x8f_a1a1..=0x8f_fefe].into_iter().filter(|_| form != ByteLayout::Single).flatten();
         for code in (0x80..=0xff).chain(longer) {
             bytes.clear();
             push_code(code, &mut bytes);
@@ -121,7 +122,7 @@ impl Table {
     /// Returns the code of a character beyond ASCII.
     pub fn code(&self, character: char) -> Option<u32> {
         self.codes.get(&character).copied().or_else(|| {
-            let text = (self.form == Form::Gb18030).then(|| character.to_string())?;
+            let text = (self.form == ByteLayout::Gb18030).then(|| character.to_string())?;
             let (code, _, has_failed) = self.standard.encode(&text);
             (!has_failed && code.len() == 4).then(|| number(&code))
         })

@@ -8,7 +8,7 @@ use super::{
     compiler::Compiler,
     fast_path,
     function::Function,
-    node::{Node, Scope, inspect_pair, malformed},
+    node::{EvalScope, Node, inspect_pair, malformed},
 };
 
 /// Combines `results` with SQL's three-valued OR if `decisive` is true, or with AND if it is false. `None` is NULL.
@@ -144,7 +144,7 @@ impl Compiler<'_> {
 }
 
 /// The position of the first condition that is true.
-fn first_true(conditions: &[Node], scope: &mut Scope<'_>) -> Result<Option<usize>> {
+fn first_true(conditions: &[Node], scope: &mut EvalScope<'_>) -> Result<Option<usize>> {
     for (at, condition) in conditions.iter().enumerate() {
         if condition.truth(scope)? == Some(true) {
             return Ok(Some(at));

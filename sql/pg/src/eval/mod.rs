@@ -49,7 +49,7 @@ pub use incomparable::{RowField, RowShapes, dissimilar_fields, incomparable_fiel
 pub use key_encoding::{
     enum_labels, has_binary_order, has_prefix_order, has_stored_sort_key, key_prefix, stored_sort_key,
 };
-use node::{Node, Scope};
+use node::{EvalScope, Node};
 pub use serialization::{deserialize, serialize, value_bytes};
 pub use set_call::{SetCall, SetRows};
 pub use sort_order::SortOrder;
@@ -152,13 +152,13 @@ impl Scalar {
     /// not implemented.
     #[inline]
     pub fn eval(&self, environment: &mut dyn Environment) -> Result<Value> {
-        self.node(environment)?.value(&mut Scope::new(environment))
+        self.node(environment)?.value(&mut EvalScope::new(environment))
     }
 
     /// Evaluates a condition, treating NULL as false.
     #[inline]
     pub fn is_true(&self, environment: &mut dyn Environment) -> Result<bool> {
-        Ok(self.node(environment)?.truth(&mut Scope::new(environment))? == Some(true))
+        Ok(self.node(environment)?.truth(&mut EvalScope::new(environment))? == Some(true))
     }
 
     #[inline]

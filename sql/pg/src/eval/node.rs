@@ -9,16 +9,16 @@ use super::environment::{Environment, MemoKey};
 use crate::Runtime;
 
 /// The state of one evaluation of an expression: its inputs, and the current value of the `CaseTest` placeholder.
-pub(super) struct Scope<'a> {
+pub(super) struct EvalScope<'a> {
     pub environment: &'a mut dyn Environment,
     /// The value of `CaseTest`: the operand of CASE, an array element being cast, or the old value in an assignment.
     placeholder: Option<Value>,
 }
 
-impl<'a> Scope<'a> {
+impl<'a> EvalScope<'a> {
     #[inline]
     pub fn new(environment: &'a mut dyn Environment) -> Self {
-        Scope { environment, placeholder: None }
+        EvalScope { environment, placeholder: None }
     }
 
     #[inline]
@@ -50,7 +50,7 @@ impl<'a> Scope<'a> {
     }
 }
 
-type Closure<T> = Box<dyn Fn(&mut Scope<'_>) -> Result<T> + Send + Sync>;
+type Closure<T> = Box<dyn Fn(&mut EvalScope<'_>) -> Result<T> + Send + Sync>;
 
 /// A compiled expression. The positions in `Register` and `Parameter` are 0-based.
 pub(super) enum Node {
@@ -64,16 +64,16 @@ pub(super) enum Node {
 }
 
 impl Node {
-    pub fn predicate(test: impl Fn(&mut Scope<'_>) -> Result<Option<bool>> + Send + Sync + 'static) -> Self {
+    pub fn predicate(test: impl Fn(&mut EvalScope<'_>) -> Result<Option<bool>> + Send + Sync + 'static) -> Self {
         Node::Predicate(Box::new(test))
     }
 
-    pub fn computation(compute: impl Fn(&mut Scope<'_>) -> Result<Value> + Send + Sync + 'static) -> Self {
+    pub fn computation(compute: impl Fn(&mut EvalScope<'_>) -> Result<Value> + Send + Sync + 'static) -> Self {
         Node::Computation(Box::new(compute))
     }
 
     #[inline]
-    pub fn value(&self, scope: &mut Scope<'_>) -> Result<Value> {
+    pub fn value(&self, scope: &mut EvalScope<'_>) -> Result<Value> {
         match self {
             Node::Predicate(test) => Ok(test(scope)?.map_or(Value::Null, Value::Bool)),
             Node::Computation(compute) => compute(scope),
@@ -82,7 +82,7 @@ impl Node {
     }
 
     #[inline]
-    pub fn truth(&self, scope: &mut Scope<'_>) -> Result<Option<bool>> {
+    pub fn truth(&self, scope: &mut EvalScope<'_>) -> Result<Option<bool>> {
         match self {
             Node::Predicate(test) => test(scope),
             _ => self.inspect(scope, |value, _| Ok(value.as_bool())),
@@ -92,7 +92,7 @@ impl Node {
     /// The first of two steps that evaluate a node without copying its value. Returns the computed value, or `None` for
     /// a constant, column or parameter, which `read` can borrow in place.
     #[inline]
-    pub fn compute(&self, scope: &mut Scope<'_>) -> Result<Option<Value>> {
+    pub fn compute(&self, scope: &mut EvalScope<'_>) -> Result<Option<Value>> {
         match self {
             Node::Predicate(_) | Node::Computation(_) => self.value(scope).map(Some),
             _ => Ok(None),
@@ -104,7 +104,7 @@ impl Node {
     /// The two steps are separate so that an operator can first compute all its operands, and then borrow them
     /// together.
     #[inline]
-    pub fn read<'a>(&'a self, computed: &'a Option<Value>, scope: &'a Scope<'_>) -> Result<&'a Value> {
+    pub fn read<'a>(&'a self, computed: &'a Option<Value>, scope: &'a EvalScope<'_>) -> Result<&'a Value> {
         let value = match self {
             Node::Constant(value) => Some(value),
             Node::Register(at) => scope.environment.registers().get(*at),
@@ -117,7 +117,11 @@ impl Node {
 
     /// Evaluates the node, and lends its value to `body`.
     #[inline]
-    pub fn inspect<T>(&self, scope: &mut Scope<'_>, body: impl FnOnce(&Value, &Scope<'_>) -> Result<T>) -> Result<T> {
+    pub fn inspect<T>(
+        &self,
+        scope: &mut EvalScope<'_>,
+        body: impl FnOnce(&Value, &EvalScope<'_>) -> Result<T>,
+    ) -> Result<T> {
         let computed = self.compute(scope)?;
         body(self.read(&computed, scope)?, scope)
     }
@@ -127,15 +131,15 @@ impl Node {
 #[inline]
 pub(super) fn inspect_pair<T>(
     [left, right]: &[Node; 2],
-    scope: &mut Scope<'_>,
-    body: impl FnOnce(&Value, &Value, &Scope<'_>) -> Result<T>,
+    scope: &mut EvalScope<'_>,
+    body: impl FnOnce(&Value, &Value, &EvalScope<'_>) -> Result<T>,
 ) -> Result<T> {
     let (first, second) = (left.compute(scope)?, right.compute(scope)?);
     body(left.read(&first, scope)?, right.read(&second, scope)?, scope)
 }
 
 /// Evaluates nodes in order.
-pub(super) fn values(nodes: &[Node], scope: &mut Scope<'_>) -> Result<Vec<Value>> {
+pub(super) fn values(nodes: &[Node], scope: &mut EvalScope<'_>) -> Result<Vec<Value>> {
     let mut values = Vec::with_capacity(nodes.len());
     for node in nodes {
         values.push(node.value(scope)?);

@@ -9,7 +9,7 @@ use rupg_types::{Array, ArrayDim, NAME_MAX_BYTES, Value, oid};
 use super::{
     compiler::Compiler,
     constructor::as_element,
-    node::{Node, Scope, malformed},
+    node::{EvalScope, Node, malformed},
 };
 use crate::parse::parsed::not_yet;
 
@@ -23,7 +23,7 @@ struct Bounds<T> {
 
 impl Bounds<Node> {
     /// Evaluates the subscripts. Returns `None` if one is NULL.
-    fn evaluate(&self, scope: &mut Scope<'_>) -> Result<Option<Bounds<i32>>> {
+    fn evaluate(&self, scope: &mut EvalScope<'_>) -> Result<Option<Bounds<i32>>> {
         let mut has_null = false;
         let mut bound = |node: &Option<Node>| -> Result<Option<i32>> {
             let value = node.as_ref().map(|node| node.value(scope)).transpose()?;

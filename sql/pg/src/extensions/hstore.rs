@@ -40,12 +40,14 @@ pub(super) const EXTENSION: Extension = Extension {
         ("hstore_defined", |_, given| Ok(Value::Bool(pairs(given, 0)?.get(text(given, 1)).flatten().is_some()))),
         ("hstore_exists_any", |_, given| Ok(Value::Bool(presence(given)?.contains(&true)))),
         ("hstore_exists_all", |_, given| Ok(Value::Bool(!presence(given)?.contains(&false)))),
-        ("hstore_slice", |_, given| kept(given, |key, _| texts(given, 1).any(|named| named == Some(key)))),
-        ("hstore_delete", |_, given| kept(given, |key, _| key != text(given, 1))),
-        ("hstore_delete_keys", |_, given| kept(given, |key, _| texts(given, 1).all(|named| named != Some(key)))),
+        ("hstore_slice", |_, given| filter_pairs(given, |key, _| texts(given, 1).any(|named| named == Some(key)))),
+        ("hstore_delete", |_, given| filter_pairs(given, |key, _| key != text(given, 1))),
+        ("hstore_delete_keys", |_, given| {
+            filter_pairs(given, |key, _| texts(given, 1).all(|named| named != Some(key)))
+        }),
         ("hstore_delete_pairs", |_, given| {
             let gone = pairs(given, 1)?;
-            kept(given, |key, value| gone.get(key) != Some(value))
+            filter_pairs(given, |key, value| gone.get(key) != Some(value))
         }),
         ("hstore_concat", |_, given| Ok(Pairs::of(pairs(given, 1)?.iter().chain(pairs(given, 0)?.iter())).value())),
         ("hstore_contains", |_, given| Ok(Value::Bool(pairs(given, 0)?.contains(&pairs(given, 1)?)))),
@@ -237,7 +239,7 @@ fn presence(arguments: &[Value]) -> Result<Vec<bool>> {
     Ok(texts(arguments, 1).flatten().map(|key| pairs.get(key).is_some()).collect())
 }
 
-fn kept(arguments: &[Value], keep: impl Fn(&str, Option<&str>) -> bool) -> Result<Value> {
+fn filter_pairs(arguments: &[Value], keep: impl Fn(&str, Option<&str>) -> bool) -> Result<Value> {
     Ok(Pairs::of(pairs(arguments, 0)?.iter().filter(|(key, value)| keep(key, *value))).value())
 }
 

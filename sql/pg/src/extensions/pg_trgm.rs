@@ -25,9 +25,11 @@ pub(super) const EXTENSION: Extension = Extension {
         ("set_limit", |_, _| Err(not_yet("set_limit").with_hint(format!("SET {SIMILARITY} does the same.")))),
         ("show_limit", |call, _| threshold(call, SIMILARITY).map(Value::Float4)),
         ("show_trgm", |call, arguments| {
-            let shown: Vec<Option<Value>> =
-                set(text(arguments, 0), rules(call)).into_iter().map(|one| Some(Value::Text(shown(one)))).collect();
-            Ok(Value::Array(Box::new(Array::one(shown))))
+            let texts: Vec<Option<Value>> = set(text(arguments, 0), rules(call))
+                .into_iter()
+                .map(|one| Some(Value::Text(format_trigram(one))))
+                .collect();
+            Ok(Value::Array(Box::new(Array::one(texts))))
         }),
         ("similarity", |call, arguments| Ok(Value::Float4(similarity(rules(call), arguments)))),
         ("similarity_dist", |call, arguments| Ok(Value::Float4(1.0 - similarity(rules(call), arguments)))),
@@ -139,7 +141,7 @@ pub(crate) fn trigrams(text: &str, rules: LetterRules) -> BTreeSet<Vec<u8>> {
 }
 
 /// Formats a trigram for `show_trgm`: as text if it is printable, otherwise in hexadecimal.
-fn shown(trigram: [i8; 3]) -> String {
+fn format_trigram(trigram: [i8; 3]) -> String {
     let bytes = trigram.map(|byte| byte as u8);
     let is_printable = bytes.iter().all(|byte| byte.is_ascii_graphic() || *byte == b' ');
     match is_printable {
@@ -164,12 +166,12 @@ fn of_words(rules: LetterRules, arguments: &[Value], strict: bool, swapped: bool
     let (word, text) =
         if swapped { (text(arguments, 1), text(arguments, 0)) } else { (text(arguments, 0), text(arguments, 1)) };
     let word: BTreeSet<Trigram> = placed(word, rules).into_iter().map(|placed| placed.trigram).collect();
-    Extent::new(&word, &placed(text, rules), strict).greatest()
+    TrigramWindow::new(&word, &placed(text, rules), strict).greatest()
 }
 
 /// A sliding window over a text's trigrams, which finds the part most similar to a searched word, as PostgreSQL does.
 /// The window's end advances one trigram at a time. Its start advances whenever that increases the similarity.
-struct Extent<'a> {
+struct TrigramWindow<'a> {
     word: &'a BTreeSet<Trigram>,
     text: &'a [PositionedTrigram],
     strict: bool,
@@ -185,14 +187,14 @@ struct Extent<'a> {
     counts: (usize, usize),
 }
 
-impl<'a> Extent<'a> {
+impl<'a> TrigramWindow<'a> {
     fn new(word: &'a BTreeSet<Trigram>, text: &'a [PositionedTrigram], strict: bool) -> Self {
         let first = |placed: &PositionedTrigram| {
             text.iter().position(|other| other.trigram == placed.trigram).unwrap_or_default()
         };
         let begin = strict.then_some(0);
         let (inside, same) = (vec![None; text.len()], text.iter().map(first).collect());
-        Extent { word, text, strict, begin, inside, same, counts: (0, 0) }
+        TrigramWindow { word, text, strict, begin, inside, same, counts: (0, 0) }
     }
 
     fn is_wanted(&self, at: usize) -> bool {
@@ -268,7 +270,7 @@ mod tests {
         };
         assert_eq!(of("word", "two words"), [0.363_636_37, 0.8, 0.571_428_6]);
         assert_eq!(of("", "a"), [0.0; 3]);
-        let texts: Vec<String> = set("Cat 9é", LetterRules::Unicode).into_iter().map(shown).collect();
+        let texts: Vec<String> = set("Cat 9é", LetterRules::Unicode).into_iter().map(format_trigram).collect();
         assert_eq!(texts, ["0xb8ca58", "0xcc9b12", "  9", "  c", " ca", "at ", "cat"]);
         assert_eq!(of("жук", "жуки бегут")[1], 0.75);
     }

@@ -25,9 +25,9 @@ pub(super) const EXTENSION: Extension = Extension {
         ("uuid_ns_x500", |_, _| Ok(namespace(0x14))),
         ("uuid_generate_v1", |call, _| Ok(of_time(call.session.clock(), node()))),
         ("uuid_generate_v1mc", |call, _| Ok(of_time(call.session.clock(), random()))),
-        ("uuid_generate_v3", |_, arguments| named(arguments, 3)),
+        ("uuid_generate_v3", |_, arguments| name_based_uuid(arguments, 3)),
         ("uuid_generate_v4", |_, _| Ok(Value::Uuid(version_4()))),
-        ("uuid_generate_v5", |_, arguments| named(arguments, 5)),
+        ("uuid_generate_v5", |_, arguments| name_based_uuid(arguments, 5)),
     ],
     ..Extension::EMPTY
 };
@@ -82,7 +82,7 @@ fn of_time(now_us: i64, mut bytes: [u8; 16]) -> Value {
 }
 
 /// Returns a UUID of version 3 (MD5) or 5 (SHA-1), which is a hash of the two arguments: a namespace UUID and a name.
-fn named(arguments: &[Value], version: u8) -> Result<Value> {
+fn name_based_uuid(arguments: &[Value], version: u8) -> Result<Value> {
     let Some(Value::Uuid(namespace)) = arguments.first() else { return Ok(Value::Null) };
     let name = text(arguments, 1).as_bytes();
     let hash = match version {
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn names_give_the_uuids_of_postgresql() {
-        let of = |version| match named(&[namespace(0x10), Value::text("www.example.com")], version).unwrap() {
+        let of = |version| match name_based_uuid(&[namespace(0x10), Value::text("www.example.com")], version).unwrap() {
             Value::Uuid(bytes) => bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>(),
             _ => String::new(),
         };

@@ -15,12 +15,12 @@ pub(crate) const CONVERT_TO: u32 = 1717;
 /// The `pg_proc.oid` of `convert(bytea, name, name)`.
 pub(crate) const CONVERT: u32 = 1813;
 
-fn named(name: &Value) -> Option<Encoding> {
+fn encoding_by_name(name: &Value) -> Option<Encoding> {
     Encoding::named(name.as_str()?).ok().flatten()
 }
 
 fn multibyte(name: &Value) -> Option<Encoding> {
-    named(name).filter(|encoding| encoding.is_multibyte())
+    encoding_by_name(name).filter(|encoding| encoding.is_multibyte())
 }
 
 fn built_in(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
@@ -60,7 +60,7 @@ pub(crate) fn convert_to(call: &Call<'_>, arguments: &[Value]) -> Result<Value> 
 }
 
 pub(crate) fn convert(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let is_utf8 = |name: &Value| named(name) == Some(Encoding::default());
+    let is_utf8 = |name: &Value| encoding_by_name(name) == Some(Encoding::default());
     match arguments {
         [Value::Bytea(bytes), from, to] if let (Some(from), true) = (multibyte(from), is_utf8(to)) => {
             decoded(bytes, from).map(Value::Bytea)

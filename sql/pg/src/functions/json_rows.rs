@@ -113,7 +113,7 @@ struct RecordPopulator<'a> {
 }
 
 /// The state of reading a JSON array into a SQL array.
-struct Elements<'a> {
+struct ArrayReader<'a> {
     /// The JSON key whose value is being read, for the hints of error messages.
     key: &'a str,
     oid: u32,
@@ -197,7 +197,7 @@ impl RecordPopulator<'_> {
 
     fn array(&self, at: usize, (key, oid, type_mod): (&str, u32, i32)) -> Result<Value> {
         let mut elements =
-            Elements { key, oid, type_mod, depth: None, lengths: Vec::new(), read: Vec::new(), values: Vec::new() };
+            ArrayReader { key, oid, type_mod, depth: None, lengths: Vec::new(), read: Vec::new(), values: Vec::new() };
         self.elements(at, 1, &mut elements)?;
         let lengths: Vec<i32> = elements.lengths.iter().map(|length| length.unwrap_or_default()).collect();
         if lengths.contains(&0) {
@@ -208,7 +208,7 @@ impl RecordPopulator<'_> {
     }
 
     /// Reads the JSON array at node `at` as dimension `level`, counted from 1.
-    fn elements(&self, at: usize, level: usize, elements: &mut Elements<'_>) -> Result<()> {
+    fn elements(&self, at: usize, level: usize, elements: &mut ArrayReader<'_>) -> Result<()> {
         let JsonItem::Array(items) = self.tree.item(at) else { return Err(elements.expected(level - 1)) };
         if elements.read.len() < level {
             elements.read.push(0);
@@ -242,7 +242,7 @@ impl RecordPopulator<'_> {
     }
 }
 
-impl Elements<'_> {
+impl ArrayReader<'_> {
     /// Returns the error for a non-array value where dimension `level` needs an array.
     fn expected(&self, level: usize) -> Error {
         let places: String = self.read[..level].iter().map(|place| format!("[{place}]")).collect();

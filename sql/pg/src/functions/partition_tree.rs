@@ -16,7 +16,7 @@ pub const PARENT: &str = "partition_parent";
 /// partitioned.
 pub const CHILD: &str = "partition_child";
 
-fn ask(host: &dyn Host, name: &str, arguments: &[u32]) -> Result<Option<u32>> {
+fn call_host(host: &dyn Host, name: &str, arguments: &[u32]) -> Result<Option<u32>> {
     let values = Vec::from_iter(arguments.iter().copied().map(Value::Oid));
     match host.call(name, &vec![oid::OID; values.len()], &values, oid::OID)? {
         Value::Oid(found) => Ok(Some(found)),
@@ -28,7 +28,7 @@ fn ask(host: &dyn Host, name: &str, arguments: &[u32]) -> Result<Option<u32>> {
 pub(crate) fn ancestors(arguments: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
     let [Value::Oid(first)] = arguments else { return Ok(Vec::new()) };
     let (mut table, mut found) = (*first, Vec::new());
-    while let Some(parent) = ask(host, PARENT, &[table])? {
+    while let Some(parent) = call_host(host, PARENT, &[table])? {
         found.push(Value::Oid(table));
         table = parent;
     }
@@ -43,12 +43,12 @@ pub(crate) fn root(arguments: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
 /// Returns the table and its descendants, level by level: `relid`, `parentrelid`, `isleaf`, `level`.
 pub(crate) fn tree(arguments: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
     let [Value::Oid(first)] = arguments else { return Ok(Vec::new()) };
-    let mut members = Vec::from_iter(ask(host, PARENT, &[*first])?.map(|parent| (*first, parent, 0)));
+    let mut members = Vec::from_iter(call_host(host, PARENT, &[*first])?.map(|parent| (*first, parent, 0)));
     let mut rows = Vec::new();
     while let Some((table, parent, level)) = members.get(rows.len()).copied() {
         let mut number = 0;
         let is_leaf = loop {
-            match ask(host, CHILD, &[table, number])? {
+            match call_host(host, CHILD, &[table, number])? {
                 None => break true,
                 Some(0) => break false,
                 Some(child) => members.push((child, table, level + 1)),

@@ -50,7 +50,7 @@ pub enum CursorMotion {
     ToRelative(i64),
 }
 
-fn one(text: &str) -> Result<Node> {
+fn parse_single(text: &str) -> Result<Node> {
     let mut statements = parse(text)?;
     match (statements.pop(), statements.is_empty()) {
         (Some(statement), true) => Ok(statement.node),
@@ -61,7 +61,7 @@ fn one(text: &str) -> Result<Node> {
 impl DeclareCursor {
     /// Parses a text that holds exactly one DECLARE. Fails with 42601 on a syntax error, whose position is in bytes.
     pub fn parse(text: &str) -> Result<Self> {
-        let Node::DeclareCursorStmt(declare) = one(text)? else { return Err(Error::internal("no DECLARE")) };
+        let Node::DeclareCursorStmt(declare) = parse_single(text)? else { return Err(Error::internal("no DECLARE")) };
         let is = |option: i32| declare.options & option != 0;
         let scroll = is(CURSOR_OPT_SCROLL).then_some(true).or(is(CURSOR_OPT_NO_SCROLL).then_some(false));
         // The parse tree does not record where the query begins, which is after the first FOR.
@@ -99,7 +99,7 @@ impl Fetch {
     /// Parses a text that holds exactly one FETCH or MOVE. Fails with 42601 on a syntax error, whose position is in
     /// bytes.
     pub fn parse(text: &str) -> Result<Self> {
-        let Node::FetchStmt(fetch) = one(text)? else { return Err(Error::internal("no FETCH")) };
+        let Node::FetchStmt(fetch) = parse_single(text)? else { return Err(Error::internal("no FETCH")) };
         let FetchStmt { direction, howMany: count, portalname, ismove, .. } = &*fetch;
         let motion = CursorMotion::of(*direction, *count);
         Ok(Fetch { name: portalname.as_deref().unwrap_or_default().to_owned(), motion, moves: *ismove })

@@ -46,7 +46,7 @@ impl Inner {
     }
 }
 
-fn one(text: &str) -> Result<Node> {
+fn parse_single(text: &str) -> Result<Node> {
     match (parse(text)?.pop(), text) {
         (Some(statement), _) => Ok(statement.node),
         (None, _) => Err(Error::internal("no statement")),
@@ -78,7 +78,7 @@ fn closed(lexer: &mut Lexer<'_>) -> Result<(usize, usize, Vec<usize>)> {
 impl Explain {
     /// Parses a text that holds exactly one EXPLAIN. Fails with 42601 on a syntax error, whose position is in bytes.
     pub fn parse(text: &str) -> Result<Self> {
-        let Node::ExplainStmt(explain) = one(text)? else { return Err(Error::internal("no EXPLAIN")) };
+        let Node::ExplainStmt(explain) = parse_single(text)? else { return Err(Error::internal("no EXPLAIN")) };
         let options: Vec<RawCopyOption> = explain.options.iter().flatten().filter_map(option).collect();
         let mut lexer = Lexer::new(text);
         let mut end = lexer.next_token()?.end;
@@ -97,7 +97,7 @@ impl Explain {
 impl Prepare {
     /// Parses a text that holds exactly one PREPARE. Fails with 42601 on a syntax error, whose position is in bytes.
     pub fn parse(text: &str) -> Result<Self> {
-        let Node::PrepareStmt(prepare) = one(text)? else { return Err(Error::internal("no PREPARE")) };
+        let Node::PrepareStmt(prepare) = parse_single(text)? else { return Err(Error::internal("no PREPARE")) };
         let (mut lexer, mut types) = (Lexer::new(text), Vec::new());
         let end = loop {
             let token = lexer.next_token()?;

@@ -79,7 +79,7 @@ impl PartitionRouter {
                 let columns = runtime.shared_names()?.with_collate_clauses(&columns, Parentheses::None, &[]);
                 let value = |key: &Expr| over_row(key.clone()).eval(&mut RowEnvironment::new(&row, &[], runtime));
                 let key = level.bounds.keys.iter().map(value).collect::<Result<Vec<_>>>()?;
-                let values = shown(level.bounds.keys.iter().map(|key| key.ty), &key, runtime)?;
+                let values = format_key_values(level.bounds.keys.iter().map(|key| key.ty), &key, runtime)?;
                 let message = format!("no partition of relation \"{}\" found for row", table.name);
                 let detail = format!("Partition key of the failing row contains ({columns}) = ({values}).");
                 return Err(violation(table, message, detail, runtime));
@@ -97,7 +97,7 @@ impl PartitionRouter {
         while let Some(partition) = &child.partition_of {
             let (parent, level) = (relation(partition.parent, runtime)?, self.level(partition.parent, runtime)?);
             if level.partition(&level.key(&convert(row.to_vec(), table, parent), runtime)?)? != Some(child.oid) {
-                let values = shown(table.columns.iter().map(|column| column.ty), row, runtime)?;
+                let values = format_key_values(table.columns.iter().map(|column| column.ty), row, runtime)?;
                 let message = format!("new row for relation \"{}\" violates partition constraint", table.name);
                 return Err(violation(table, message, format!("Failing row contains ({values})."), runtime));
             }
@@ -130,7 +130,7 @@ fn convert(mut row: Vec<Value>, from: &Relation, to: &Relation) -> Vec<Value> {
     positions.map(|at| at.and_then(&mut take).unwrap_or(Value::Null)).collect()
 }
 
-fn shown(types: impl Iterator<Item = u32>, values: &[Value], runtime: &Runtime<'_>) -> Result<String> {
+fn format_key_values(types: impl Iterator<Item = u32>, values: &[Value], runtime: &Runtime<'_>) -> Result<String> {
     let mut texts = Vec::new();
     for (of, value) in types.zip(values) {
         let mut text = if value.is_null() { "null".to_owned() } else { runtime.output(of, value)? };

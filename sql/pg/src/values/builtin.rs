@@ -28,8 +28,8 @@ const SHOWN_BY_SETTINGS: [u32; 3] = [oid::FLOAT4, oid::FLOAT8, oid::BYTEA];
 
 /// A cache of resolved operators, by name and operand types. It stays small, because callers use few operators and only
 /// built-in types.
-type Operators = BTreeMap<(&'static str, Vec<u32>), Option<Arc<Builtin>>>;
-static OPERATORS: RwLock<Operators> = RwLock::new(BTreeMap::new());
+type OperatorCache = BTreeMap<(&'static str, Vec<u32>), Option<Arc<Builtin>>>;
+static OPERATORS: RwLock<OperatorCache> = RwLock::new(BTreeMap::new());
 
 static NO_FACTS: LazyLock<SessionSnapshot> = LazyLock::new(SessionSnapshot::default);
 

@@ -20,7 +20,7 @@ const LONG_RUN: f64 = 50.0;
 
 /// The features of a plan that determine its speed.
 #[derive(Default, PartialEq)]
-struct Shape {
+struct PlanShape {
     /// For each index that the plan reads: the table's id, the index's id, and the number of index columns with bounds.
     indexes: BTreeSet<(u32, u32, usize)>,
     /// The kinds of the plan's join and sort nodes, in traversal order.
@@ -28,9 +28,9 @@ struct Shape {
     has_columnar: bool,
 }
 
-impl Shape {
-    fn of(plan: &Plan) -> Shape {
-        let mut shape = Shape::default();
+impl PlanShape {
+    fn of(plan: &Plan) -> PlanShape {
+        let mut shape = PlanShape::default();
         for node in plan.nodes() {
             match &*node.kind {
                 NodeKind::Scan(scan) => shape.add_scan(scan.table.id, &scan.access),
@@ -63,7 +63,7 @@ impl Shape {
 
 /// Returns whether running `generic` is about as fast as planning and running `custom`, for the parameters of `custom`.
 pub fn is_generic_as_good(generic: &Plan, custom: &Plan) -> bool {
-    let (generic_shape, custom_shape) = (Shape::of(generic), Shape::of(custom));
+    let (generic_shape, custom_shape) = (PlanShape::of(generic), PlanShape::of(custom));
     let planning = PLANNING * (custom_shape.indexes.len() + 1) as f64;
     let depends_on_values = |node: &Node| matches!(&*node.kind, NodeKind::Scan(scan) if scan.depends_on_values);
     if generic.root.estimate.total > LONG_RUN * planning || generic.nodes().into_iter().any(depends_on_values) {

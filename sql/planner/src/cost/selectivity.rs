@@ -55,7 +55,7 @@ impl Model<'_> {
                     ranges[at].1[usize::from(strategy.is_upper_bound())] = true;
                 }
                 Some(predicate) => share *= self.predicate(&predicate).clamp(0.0, 1.0),
-                None => share *= self.other(condition),
+                None => share *= self.other_selectivity(condition),
             }
         }
         ranges.into_iter().fold(share, |share, (subject, sides)| {
@@ -89,7 +89,7 @@ impl Model<'_> {
         }
     }
 
-    fn other(&self, condition: &Expr) -> f64 {
+    fn other_selectivity(&self, condition: &Expr) -> f64 {
         match (&condition.kind, Operator::of_call(condition)) {
             (ExprKind::Const(value), _) => f64::from(*value == Value::Bool(true)),
             (ExprKind::Bool(BoolOp::Or, arms), _) => {

@@ -33,7 +33,7 @@ pub(super) struct TreeBuilder<'a> {
     pub input: PlanExplainer<'a>,
     pub writer: ExprWriter<'a>,
     /// The subplans that are shown already.
-    shown: BTreeSet<usize>,
+    shown_subplans: BTreeSet<usize>,
 }
 
 impl PlanExplainer<'_> {
@@ -41,7 +41,7 @@ impl PlanExplainer<'_> {
     pub fn explain(self) -> ExplainNode {
         self.runtime.activate();
         let writer = ExprWriter::new(self.plan, self.runtime, self.options.verbose);
-        let mut builder = TreeBuilder { input: self, writer, shown: BTreeSet::new() };
+        let mut builder = TreeBuilder { input: self, writer, shown_subplans: BTreeSet::new() };
         let mut top = builder.node(&self.plan.root, &self.plan.output);
         for (at, cte) in self.plan.ctes.iter().enumerate() {
             let subplan_name = Some(format!("CTE {}", cte.name));
@@ -122,7 +122,7 @@ impl TreeBuilder<'_> {
     fn add_subplans(&mut self, expr: &Expr, parent: &mut ExplainNode) {
         expr.children().into_iter().for_each(|child| self.add_subplans(child, parent));
         let ExprKind::SubColumn(id) = expr.kind else { return };
-        let Some(subplan) = self.input.plan.subplans.get(id).filter(|_| self.shown.insert(id)) else { return };
+        let Some(subplan) = self.input.plan.subplans.get(id).filter(|_| self.shown_subplans.insert(id)) else { return };
         let (kind, subplan_name) = (self.writer.subplan_kind(id), Some(self.writer.subplan_name(id)));
         let at = parent.children.iter().take_while(|(child_kind, _)| kind == "SubPlan" || *child_kind == kind).count();
         parent.children.insert(at, (kind, ExplainNode { subplan_name, ..self.node(&subplan.root, &subplan.output) }));

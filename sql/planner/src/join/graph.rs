@@ -94,10 +94,12 @@ impl JoinGraph {
             implied.extend(class.expand(&mut conditions, estimator).into_iter().map(|condition| (condition, Some(at))));
         }
         for (condition, equivalence) in conditions.into_iter().map(|condition| (condition, None)).chain(implied) {
-            graph.place(condition, None, equivalence, estimator);
+            graph.assign_condition(condition, None, equivalence, estimator);
         }
         for (at, item) in items() {
-            item.on.iter().for_each(|condition| graph.place(Rc::clone(condition), Some(at), None, estimator));
+            item.on
+                .iter()
+                .for_each(|condition| graph.assign_condition(Rc::clone(condition), Some(at), None, estimator));
         }
         graph
     }
@@ -106,7 +108,7 @@ impl JoinGraph {
         columns.iter().filter_map(|id| self.owners.get(id).copied()).collect()
     }
 
-    fn place(
+    fn assign_condition(
         &mut self,
         condition: Rc<Condition>,
         on_of: Option<usize>,

@@ -92,7 +92,7 @@ impl Flattener<'_> {
             }
             JoinTree::Outer { join_type: JoinType::Full, left, right, conditions } => {
                 let (sides, on) = ([self.relation(*left)?, self.relation(*right)?], self.split(&conditions));
-                Footprint::of(&sides, &on).relation(Source::Full(Box::new(sides), on))
+                ColumnFootprint::of(&sides, &on).relation(Source::Full(Box::new(sides), on))
             }
             JoinTree::Outer { join_type, left, right, conditions } => {
                 self.add(*left, list)?;
@@ -103,7 +103,7 @@ impl Flattener<'_> {
                 let input = self.relation(*input)?;
                 let exprs =
                     Vec::from_iter(columns.iter().map(|(_, expr)| Condition::new(expr.clone(), self.host.estimator())));
-                let mut footprint = Footprint::of([&input], &exprs);
+                let mut footprint = ColumnFootprint::of([&input], &exprs);
                 footprint.columns.extend(columns.iter().map(|(id, _)| *id));
                 footprint.relation(Source::Project(Box::new(input), columns))
             }
@@ -111,7 +111,7 @@ impl Flattener<'_> {
                 let sample =
                     table.sample.iter().flat_map(|sample| [&sample.percentage].into_iter().chain(&sample.seed));
                 let exprs = Vec::from_iter(sample.map(Scalar::expr).chain(&table.security).cloned());
-                let mut footprint = Footprint::of([], &self.split(&exprs));
+                let mut footprint = ColumnFootprint::of([], &self.split(&exprs));
                 footprint.columns.extend(table.columns.iter().map(|(id, _)| *id));
                 footprint.is_volatile |= table.sample.is_some();
                 footprint.relation(Source::Table(Box::new(TableAccess::new(self.host, table, self.has_large_table)?)))
@@ -119,12 +119,12 @@ impl Flattener<'_> {
             JoinTree::System(scan) => {
                 access::system::describe(&scan, self.host.estimator());
                 let columns = scan.columns.iter().map(|(id, _)| *id).collect();
-                Footprint { columns, ..Footprint::default() }.relation(Source::System(scan))
+                ColumnFootprint { columns, ..ColumnFootprint::default() }.relation(Source::System(scan))
             }
             JoinTree::Derived(derived) => {
                 let [columns, read] =
                     [&derived.columns, &derived.outer_columns].map(|all| all.iter().copied().collect());
-                Footprint { columns, read, is_volatile: derived.is_volatile }.relation(Source::Derived(derived))
+                ColumnFootprint { columns, read, is_volatile: derived.is_volatile }.relation(Source::Derived(derived))
             }
         };
         list.items.push(Item { relation, join_type: JoinType::Inner, on: Vec::new() });
@@ -161,18 +161,18 @@ fn one_row() -> JoinTree {
 
 /// The columns that a relation or nested join produces, and the columns that its expressions read.
 #[derive(Default)]
-struct Footprint {
+struct ColumnFootprint {
     columns: BTreeSet<ColumnId>,
     read: BTreeSet<ColumnId>,
     is_volatile: bool,
 }
 
-impl Footprint {
+impl ColumnFootprint {
     fn of<'a>(
         parts: impl IntoIterator<Item = &'a Relation>,
         exprs: impl IntoIterator<Item = &'a Rc<Condition>>,
     ) -> Self {
-        let mut this = Footprint::default();
+        let mut this = ColumnFootprint::default();
         for part in parts {
             this.columns.extend(&part.columns);
             this.read.extend(&part.outer_columns);
@@ -198,7 +198,7 @@ impl Footprint {
 impl Relation {
     fn of_list(list: JoinList) -> Self {
         let conditions = list.items.iter().flat_map(|item| &item.on).chain(&list.conditions);
-        Footprint::of(list.items.iter().map(|item| &item.relation), conditions).relation(Source::List(list))
+        ColumnFootprint::of(list.items.iter().map(|item| &item.relation), conditions).relation(Source::List(list))
     }
 
     /// Returns whether this is a stored or system table. Unlike a subquery or nested join, a table is cheap to replan.
@@ -219,7 +219,7 @@ impl Relation {
         let is_repeatable = !condition.is_volatile && !self.is_volatile;
         is_repeatable
             && !condition.columns.is_disjoint(&self.columns)
-            && self.takes(condition)
+            && self.can_evaluate(condition)
             && self.admits(condition)
     }
 
@@ -247,7 +247,7 @@ impl Relation {
     }
 
     /// Returns whether the relation's own plan can test `condition`, so that no Filter node is needed above it.
-    fn takes(&self, condition: &Condition) -> bool {
+    fn can_evaluate(&self, condition: &Condition) -> bool {
         match &self.source {
             Source::Table(_) | Source::System(_) | Source::List(_) => true,
             Source::Derived(derived) => matches!(derived.source, DerivedSource::Subquery { .. }),
@@ -285,7 +285,7 @@ impl Relation {
             return Ok(access::no_rows(needed, request.goal));
         }
         let (inside, above): (Vec<_>, Vec<_>) =
-            request.conditions.iter().cloned().partition(|condition| self.takes(condition));
+            request.conditions.iter().cloned().partition(|condition| self.can_evaluate(condition));
         needed.extend(above.iter().flat_map(|condition| &condition.columns));
         let request = Request { conditions: &inside, needed: &needed, goal: request.goal };
         let Path { node, presorted } = match &mut self.source {

@@ -36,7 +36,7 @@ pub(super) struct Search<'a> {
     pub graph: JoinGraph,
     pub goal: &'a PathGoal,
     /// For each joined relation (item), its plans before any join.
-    pub bases: Vec<Base>,
+    pub bases: Vec<BaseRelationPaths>,
     /// The estimate of each join clause.
     statistics: Vec<ClauseEstimate>,
     /// A cache of the plans for a relation as the inner side of a join, keyed by the relation and the join clauses.
@@ -44,7 +44,7 @@ pub(super) struct Search<'a> {
 }
 
 /// The plans for reading one relation (item) before any join, with only the conditions on that relation.
-pub(super) struct Base {
+pub(super) struct BaseRelationPaths {
     /// The candidate plans, each with the number of leading ORDER BY keys that its output is already sorted by. The
     /// first is the cheapest for reading all rows. Any others are better for the wanted order or LIMIT.
     pub plans: Vec<(Rc<Node>, usize)>,
@@ -171,7 +171,7 @@ impl Search<'_> {
         Ok(Path { node: self.build(best), presorted: best.presorted })
     }
 
-    fn base(&mut self, item: usize) -> SqlResult<Base> {
+    fn base(&mut self, item: usize) -> SqlResult<BaseRelationPaths> {
         let (goal, reach) = self.graph.goal_for(item, self.goal, self.host.estimator());
         let (relation, vertex) = (&self.list.items[item].relation, &self.graph.vertices[item]);
         let is_volatile = relation.is_volatile || vertex.restrictions.iter().any(|condition| condition.is_volatile);
@@ -191,7 +191,7 @@ impl Search<'_> {
                 plans.push((Rc::new(Node::new(NodeKind::Sort(Sort { input, keys, presorted }), estimate)), sorted));
             }
         }
-        Ok(Base { plans, is_single, is_volatile })
+        Ok(BaseRelationPaths { plans, is_single, is_volatile })
     }
 
     fn base_rows(&self, item: usize) -> f64 {
@@ -222,7 +222,8 @@ impl Search<'_> {
     /// Returns the plans whose join order starts with the relation `item`; `None` if it cannot come first. The right
     /// side of a semi join can come first if it is deduplicated.
     fn first(&mut self, item: usize) -> Option<JoinSet> {
-        let (vertex, Base { is_single, is_volatile, .. }) = (&self.graph.vertices[item], &self.bases[item]);
+        let (vertex, BaseRelationPaths { is_single, is_volatile, .. }) =
+            (&self.graph.vertices[item], &self.bases[item]);
         let mut set = JoinSet { rows: 1.0, is_single: *is_single, is_volatile: *is_volatile, candidates: Vec::new() };
         let is_key = |at: &usize| {
             let clause = &self.graph.clauses[*at];

@@ -56,7 +56,7 @@ fn role_of(catalog: &CatalogSnapshot, argument: Option<&Datum>) -> SqlResult<u32
 
 /// Parses a privilege list such as `SELECT, UPDATE WITH GRANT OPTION`. `known` maps an upper-case privilege name to its
 /// bit. Fails with 22023 for an unknown name.
-fn asked(list: &Datum, privilege_named: impl Fn(&str) -> Option<Privileges>) -> SqlResult<HeldPrivileges> {
+fn parse_privileges(list: &Datum, privilege_named: impl Fn(&str) -> Option<Privileges>) -> SqlResult<HeldPrivileges> {
     let mut required = HeldPrivileges::default();
     let Datum::Text(list) = list else { return Ok(required) };
     for item in list.as_str().split(',').map(str::trim) {
@@ -74,7 +74,7 @@ fn has_role(catalog: &CatalogSnapshot, arguments: &[Datum]) -> SqlResult<bool> {
     const MEMBER: Privileges = acl::CREATE;
     let (member, rest) = arguments.split_at(arguments.len() - 2);
     let (member, role) = (role_of(catalog, member.first())?, role_of(catalog, rest.first())?);
-    let requested = asked(&rest[1], |word| {
+    let requested = parse_privileges(&rest[1], |word| {
         [("MEMBER", MEMBER), ("USAGE", acl::USAGE)].iter().find(|candidate| candidate.0 == word).map(|entry| entry.1)
     })?;
     Ok((requested.options != 0 && catalog.roles().is_admin(member, role))
@@ -91,7 +91,8 @@ fn has_privilege(catalog: &CatalogSnapshot, word: &str, arguments: &[Datum]) -> 
     };
     let found = object(catalog, class, &rest[0])?;
     let valid = if word.ends_with("column") { acl::OF_COLUMNS } else { all_privileges(class) };
-    let requested = asked(&rest[rest.len() - 1], |word| acl::named(word).filter(|privilege| privilege & !valid == 0))?;
+    let requested =
+        parse_privileges(&rest[rest.len() - 1], |word| acl::named(word).filter(|privilege| privilege & !valid == 0))?;
     let Some(found) = found else {
         // Nothing can be granted on a TOAST table or on the index of a system table, so only the owner has privileges.
         let table = crate::table_of_internal_relation(catalog, number(&rest[0])).filter(|_| class == Class::Table);

@@ -17,7 +17,7 @@ use table::codec::Xmin;
 
 use super::{
     rows::{number, pretty, table_at},
-    sessions::Owners,
+    sessions::LockOwners,
 };
 
 fn mode(lock: &RowLockStatus) -> &'static str {
@@ -39,7 +39,7 @@ pub(super) fn lock(
     store: StoreId,
     lock: &RowLockStatus,
     (catalog, tables): (&CatalogSnapshot, &[Table]),
-    owners: &Owners,
+    owners: &LockOwners,
 ) {
     let table = match table_of_queue(&lock.key) {
         Some(id) => tables.iter().find(|table| table.id == id),
@@ -86,7 +86,7 @@ pub(super) fn safe_snapshot(rows: &mut SystemTable, store: StoreId, session: &Se
 }
 
 /// Adds the row of `pg_locks` for an advisory lock.
-fn advisory(rows: &mut SystemTable, lock: &RowLockStatus, locked: Name, owners: &Owners) {
+fn advisory(rows: &mut SystemTable, lock: &RowLockStatus, locked: Name, owners: &LockOwners) {
     let (class, object, kind) = locked.ids();
     rows.push(&[
         ("locktype", text("advisory")),
@@ -103,7 +103,7 @@ fn advisory(rows: &mut SystemTable, lock: &RowLockStatus, locked: Name, owners: 
 }
 
 /// Adds a row to `pg_locks` for each mode of a table lock that a session holds or waits for.
-pub(super) fn pg_table_lock(rows: &mut SystemTable, used: &TableUse, catalog: &CatalogSnapshot, owners: &Owners) {
+pub(super) fn pg_table_lock(rows: &mut SystemTable, used: &TableUse, catalog: &CatalogSnapshot, owners: &LockOwners) {
     let relation_oid = if catalog.object(used.table).is_some() { oids::view(used.table) } else { oids::of(used.table) };
     let stored = catalog.by_id(used.table).filter(|table| table.family.partitioned_by.is_none() && !used.waits);
     // A lock for reading or writing a table also protects the table's indexes.
@@ -179,7 +179,7 @@ pub(super) fn pg_transaction_locks(
 
 /// Adds the row of `pg_locks` for an advisory lock or an awaited row lock. As in PostgreSQL, the row locks that a
 /// transaction holds are not listed, and the `tuple` row of a waiter stands for its place in the queue.
-pub(super) fn pg_lock(rows: &mut SystemTable, lock: &RowLockStatus, tables: &[Table], owners: &Owners) {
+pub(super) fn pg_lock(rows: &mut SystemTable, lock: &RowLockStatus, tables: &[Table], owners: &LockOwners) {
     /// Returns the `pg_locks.mode` of a row lock. PostgreSQL shows row locks under the names of table lock modes.
     fn tuple_mode(mode: RowLockMode) -> &'static str {
         match mode {

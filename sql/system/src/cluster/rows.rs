@@ -18,7 +18,7 @@ use table::codec::key_text::{HIDDEN, index_name, is_readable, shown_border, visi
 
 use super::{
     View, locks,
-    sessions::{self, Owners},
+    sessions::{self, LockOwners},
 };
 
 /// Number of regions fetched from PD per request.
@@ -82,7 +82,7 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
                 sessions.extend(gateway.sessions.into_iter().map(|session| (store, session)));
                 uses.extend(gateway.uses);
             }
-            let owners = Owners::of(&sessions);
+            let owners = LockOwners::of(&sessions);
             match view {
                 View::Locks => {
                     locks

@@ -19,21 +19,21 @@ use proto::{
 use super::{View, rows::number};
 
 /// The sessions to which locks belong.
-pub(super) struct Owners {
+pub(super) struct LockOwners {
     /// The process id of each open transaction's session, by the transaction's start timestamp.
     pids: BTreeMap<u64, u32>,
     /// The id of each session's database, by process id.
     databases: BTreeMap<u32, u32>,
 }
 
-impl Owners {
+impl LockOwners {
     pub(super) fn of(sessions: &[(StoreId, SessionStatus)]) -> Self {
         let names = |session: &SessionStatus| {
             let pid = session.pid;
             [session.transaction, session.advisory_owner].map(|owner| (owner, pid))
         };
         let owners = sessions.iter().flat_map(|(_, session)| names(session));
-        Owners {
+        LockOwners {
             pids: owners.filter(|(owner, _)| *owner != 0).collect(),
             databases: sessions.iter().map(|(_, session)| (session.pid, session.database_id)).collect(),
         }
@@ -49,7 +49,7 @@ impl Owners {
         self.databases.get(&pid).map_or(Datum::Null, |id| Datum::Oid(catalog::oids::database(*id)))
     }
 
-    /// Like [`Owners::database`], for the session that runs `transaction`.
+    /// Like [`LockOwners::database`], for the session that runs `transaction`.
     pub(super) fn database_of(&self, transaction: u64) -> Datum {
         self.pids.get(&transaction).map_or(Datum::Null, |pid| self.database(*pid))
     }

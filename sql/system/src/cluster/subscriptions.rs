@@ -50,7 +50,7 @@ pub struct SubscriptionStatus {
 }
 
 /// All that is stored about a subscription.
-struct Overview<'a> {
+struct SubscriptionOverview<'a> {
     object: &'a Object,
     is_enabled: bool,
     report: Report,
@@ -71,9 +71,9 @@ fn optional(value: &str) -> Datum {
     if value.is_empty() { Datum::Null } else { text(value) }
 }
 
-impl<'a> Overview<'a> {
+impl<'a> SubscriptionOverview<'a> {
     /// Reads the subscriptions of one database at the snapshot of `txn`.
-    async fn all(txn: &Txn, catalog: &'a CatalogSnapshot) -> SqlResult<Vec<Overview<'a>>> {
+    async fn all(txn: &Txn, catalog: &'a CatalogSnapshot) -> SqlResult<Vec<SubscriptionOverview<'a>>> {
         let subscriptions = Vec::from_iter(catalog.subscriptions());
         let origins = if subscriptions.is_empty() { Vec::new() } else { origin::all(txn).await? };
         let mut all = Vec::new();
@@ -94,7 +94,7 @@ impl<'a> Overview<'a> {
                     Progress::default()
                 }
             };
-            all.push(Overview { object, is_enabled: subscription.enabled, report, progress, tables });
+            all.push(SubscriptionOverview { object, is_enabled: subscription.enabled, report, progress, tables });
         }
         Ok(all)
     }
@@ -149,13 +149,13 @@ pub async fn rows(name: &str, databases: &[Arc<CatalogSnapshot>], txn: &Txn) -> 
         }
         "pg_subscription_rel" => {
             if let Some(catalog) = databases.first() {
-                Overview::all(txn, catalog).await?.iter().for_each(|overview| tables(&mut rows, overview));
+                SubscriptionOverview::all(txn, catalog).await?.iter().for_each(|overview| tables(&mut rows, overview));
             }
         }
         _ => {
             let newest = txn.client().begin().await?;
             for catalog in databases {
-                for overview in Overview::all(&newest, catalog).await? {
+                for overview in SubscriptionOverview::all(&newest, catalog).await? {
                     if name == "pg_stat_subscription" {
                         let pid = overview.pid(txn.client()).await?;
                         workers(&mut rows, &overview, pid);
@@ -185,7 +185,7 @@ pub async fn origin_status(txn: &Txn) -> SqlResult<SystemTable> {
     Ok(rows)
 }
 
-fn tables(rows: &mut SystemTable, overview: &Overview<'_>) {
+fn tables(rows: &mut SystemTable, overview: &SubscriptionOverview<'_>) {
     for state in &overview.tables {
         let letter = match state.phase() {
             TablePhase::Waiting => "i",
@@ -203,7 +203,7 @@ fn tables(rows: &mut SystemTable, overview: &Overview<'_>) {
 }
 
 /// Adds a subscription's row of `pg_stat_subscription`, and another one for the table that its worker is copying.
-fn workers(rows: &mut SystemTable, overview: &Overview<'_>, pid: Option<u32>) {
+fn workers(rows: &mut SystemTable, overview: &SubscriptionOverview<'_>, pid: Option<u32>) {
     let (activity, names) = (
         &overview.report.activity,
         [("subid", oid(oids::view(overview.object.id))), ("subname", text(&overview.object.name))],
@@ -225,7 +225,7 @@ fn workers(rows: &mut SystemTable, overview: &Overview<'_>, pid: Option<u32>) {
     }
 }
 
-fn error_counts(rows: &mut SystemTable, overview: &Overview<'_>) {
+fn error_counts(rows: &mut SystemTable, overview: &SubscriptionOverview<'_>) {
     rows.push(&[
         ("subid", oid(oids::view(overview.object.id))),
         ("subname", text(&overview.object.name)),
@@ -238,7 +238,7 @@ fn error_counts(rows: &mut SystemTable, overview: &Overview<'_>) {
 /// Fills `flaredb.subscriptions`. An error's texts may hold rows, so only the subscription's owner sees them.
 pub(crate) async fn subscriptions(rows: &mut SystemTable, client: &Client, catalog: &CatalogSnapshot) -> SqlResult<()> {
     let txn = client.begin().await?;
-    for overview in Overview::all(&txn, catalog).await? {
+    for overview in SubscriptionOverview::all(&txn, catalog).await? {
         let pid = overview.pid(client).await?;
         rows.push(&[
             ("name", text(&overview.object.name)),
@@ -268,8 +268,8 @@ pub(crate) async fn subscriptions(rows: &mut SystemTable, client: &Client, catal
 /// Returns the state of each subscription of a database.
 pub(crate) async fn status(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<Vec<SubscriptionStatus>> {
     let txn = client.begin().await?;
-    let all = Overview::all(&txn, catalog).await?;
-    let status = |overview: &Overview<'_>| SubscriptionStatus {
+    let all = SubscriptionOverview::all(&txn, catalog).await?;
+    let status = |overview: &SubscriptionOverview<'_>| SubscriptionStatus {
         name: overview.object.name.clone(),
         database: catalog.own_database().name,
         enabled: overview.is_enabled,

@@ -56,18 +56,18 @@ pub struct ObjectIdentity {
     pub arguments: Vec<String>,
 }
 
-type Found = SqlResult<Option<ObjectIdentity>>;
+type IdentityResult = SqlResult<Option<ObjectIdentity>>;
 
 /// Returns the kind of the object at `address`, and its identity if it exists. Fails with XX000 for a class that is no
 /// system table of objects.
 pub fn identify(catalog: &Arc<CatalogSnapshot>, address: Address) -> SqlResult<(String, Option<ObjectIdentity>)> {
     let names = NameReader(catalog);
     if let Some(kind) = NAMED_KINDS.iter().find(|kind| class_of(kind.table) == address.class) {
-        let found =
-            names.with(kind.table, address.oid, |row| names.named(row, kind.name_column, kind.schema_column))?;
+        let found = names
+            .with(kind.table, address.oid, |row| names.named_identity(row, kind.name_column, kind.schema_column))?;
         return Ok((kind.noun.to_owned(), found));
     }
-    let with = |table: &str, read: &dyn Fn(&Row) -> Found| names.with(table, address.oid, read);
+    let with = |table: &str, read: &dyn Fn(&Row) -> IdentityResult| names.with(table, address.oid, read);
     let (kind, found) = match address.class {
         PG_CLASS => return names.relation_or_column(address),
         PG_PROC => {
@@ -102,10 +102,12 @@ pub fn identify(catalog: &Arc<CatalogSnapshot>, address: Address) -> SqlResult<(
             ("publication relation", with("pg_publication_rel", &read)?)
         }
         PG_PUBLICATION_NAMESPACE => {
-            let read = |row: &Row| names.published(Some(plain(names.schema(row.oid("pnnspid"))?)), row.oid("pnpubid"));
+            let read = |row: &Row| {
+                names.published(Some(unquoted_identity(names.schema(row.oid("pnnspid"))?)), row.oid("pnpubid"))
+            };
             ("publication namespace", with("pg_publication_namespace", &read)?)
         }
-        PG_LARGEOBJECT => ("large object", Some(plain(address.oid.to_string()))),
+        PG_LARGEOBJECT => ("large object", Some(unquoted_identity(address.oid.to_string()))),
         PG_TRANSFORM => ("transform", None),
         PG_USER_MAPPING => ("user mapping", None),
         other => return Err(SqlError::internal(format!("unrecognized object class: {other}"))),
@@ -114,7 +116,7 @@ pub fn identify(catalog: &Arc<CatalogSnapshot>, address: Address) -> SqlResult<(
 }
 
 /// Returns the identity that consists of one unquoted name.
-fn plain(name: String) -> ObjectIdentity {
+fn unquoted_identity(name: String) -> ObjectIdentity {
     ObjectIdentity { text: name.clone(), names: vec![name], ..ObjectIdentity::default() }
 }
 
@@ -122,7 +124,7 @@ fn plain(name: String) -> ObjectIdentity {
 struct NameReader<'a>(&'a Arc<CatalogSnapshot>);
 
 impl NameReader<'_> {
-    fn with(&self, table: &str, oid: u32, read: impl Fn(&Row) -> Found) -> Found {
+    fn with(&self, table: &str, oid: u32, read: impl Fn(&Row) -> IdentityResult) -> IdentityResult {
         Row::by_oid(self.0, table, oid)?.map_or(Ok(None), |row| read(&row))
     }
 
@@ -135,7 +137,7 @@ impl NameReader<'_> {
     }
 
     /// Returns the identity of an object with a unique name. `schema_column` is empty if it is in no schema.
-    fn named(&self, row: &Row, name_column: &str, schema_column: &str) -> Found {
+    fn named_identity(&self, row: &Row, name_column: &str, schema_column: &str) -> IdentityResult {
         let name = row.text(name_column).to_owned();
         let schema = (!schema_column.is_empty()).then(|| self.schema(row.oid(schema_column))).transpose()?;
         let alias = |schema: &String| {
@@ -146,11 +148,11 @@ impl NameReader<'_> {
         Ok(Some(ObjectIdentity { schema, name: Some(name), text, names, arguments: Vec::new() }))
     }
 
-    fn relation(&self, oid: u32) -> Found {
-        self.with("pg_class", oid, |row| self.named(row, "relname", "relnamespace"))
+    fn relation(&self, oid: u32) -> IdentityResult {
+        self.with("pg_class", oid, |row| self.named_identity(row, "relname", "relnamespace"))
     }
 
-    fn column(&self, relation: u32, number: i64) -> Found {
+    fn column(&self, relation: u32, number: i64) -> IdentityResult {
         let columns = Row::matching(self.0, "pg_attribute", "attrelid", &pg::Value::Oid(relation))?;
         let Some(column) = columns.iter().find(|row| row.number("attnum") == number) else { return Ok(None) };
         Ok(self.relation(relation)?.map(|mut found| {
@@ -177,7 +179,7 @@ impl NameReader<'_> {
         })
     }
 
-    fn column_default(&self, row: &Row) -> Found {
+    fn column_default(&self, row: &Row) -> IdentityResult {
         let column = self.column(row.oid("adrelid"), row.number("adnum"))?;
         Ok(column.map(|column| ObjectIdentity {
             text: format!("for {}", column.text),
@@ -188,7 +190,7 @@ impl NameReader<'_> {
     }
 
     /// Returns the identity of a relation's constraint, rule, trigger or policy.
-    fn part(&self, row: &Row, name_column: &str, relation_column: &str, has_schema: bool) -> Found {
+    fn part(&self, row: &Row, name_column: &str, relation_column: &str, has_schema: bool) -> IdentityResult {
         let name = row.text(name_column);
         Ok(self.relation(row.oid(relation_column))?.map(|relation| ObjectIdentity {
             schema: relation.schema.filter(|_| has_schema),
@@ -199,9 +201,9 @@ impl NameReader<'_> {
         }))
     }
 
-    fn data_type(&self, oid: u32) -> Found {
+    fn data_type(&self, oid: u32) -> IdentityResult {
         let Some(row) = Row::by_oid(self.0, "pg_type", oid)? else { return Ok(None) };
-        let Some(mut found) = self.named(&row, "typname", "typnamespace")? else { return Ok(None) };
+        let Some(mut found) = self.named_identity(&row, "typname", "typnamespace")? else { return Ok(None) };
         let element =
             Row::by_oid(self.0, "pg_type", row.oid("typelem"))?.filter(|candidate| candidate.oid("typarray") == oid);
         if let Some(element) = element {
@@ -216,7 +218,7 @@ impl NameReader<'_> {
         Ok(self.data_type(oid)?.map_or_else(|| "NONE".to_owned(), |found| found.text))
     }
 
-    fn domain_constraint(&self, row: &Row) -> Found {
+    fn domain_constraint(&self, row: &Row) -> IdentityResult {
         let name = row.text("conname");
         Ok(self.data_type(row.oid("contypid"))?.map(|domain| ObjectIdentity {
             name: None,
@@ -226,10 +228,10 @@ impl NameReader<'_> {
         }))
     }
 
-    fn routine(&self, row: &Row) -> Found {
+    fn routine(&self, row: &Row) -> IdentityResult {
         let arguments = row.oids("proargtypes").into_iter().map(|oid| self.type_text(oid));
         let arguments = arguments.collect::<SqlResult<Vec<_>>>()?;
-        let Some(found) = self.named(row, "proname", "pronamespace")? else { return Ok(None) };
+        let Some(found) = self.named_identity(row, "proname", "pronamespace")? else { return Ok(None) };
         Ok(Some(ObjectIdentity {
             name: None,
             text: format!("{}({})", found.text, arguments.join(",")),
@@ -238,30 +240,34 @@ impl NameReader<'_> {
         }))
     }
 
-    fn operator(&self, row: &Row) -> Found {
-        let Some(found) = self.named(row, "oprname", "oprnamespace")? else { return Ok(None) };
+    fn operator(&self, row: &Row) -> IdentityResult {
+        let Some(found) = self.named_identity(row, "oprname", "oprnamespace")? else { return Ok(None) };
         let (left, right) = (self.type_text(row.oid("oprleft"))?, self.type_text(row.oid("oprright"))?);
         let text = format!("{}.{}({left},{right})", quoted(&found.names[0]), row.text("oprname"));
         let arguments = if row.oid("oprleft") == 0 { vec![right] } else { vec![left, right] };
         Ok(Some(ObjectIdentity { name: None, text, arguments, ..found }))
     }
 
-    fn cast(&self, row: &Row) -> Found {
+    fn cast(&self, row: &Row) -> IdentityResult {
         let (source, target) = (self.type_text(row.oid("castsource"))?, self.type_text(row.oid("casttarget"))?);
-        Ok(Some(ObjectIdentity { text: format!("({source} AS {target})"), arguments: vec![target], ..plain(source) }))
+        Ok(Some(ObjectIdentity {
+            text: format!("({source} AS {target})"),
+            arguments: vec![target],
+            ..unquoted_identity(source)
+        }))
     }
 
     /// Returns the identity of an operator class or family. The names of its columns begin with `prefix`.
-    fn of_method(&self, row: &Row, prefix: &str) -> Found {
+    fn of_method(&self, row: &Row, prefix: &str) -> IdentityResult {
         let method = self.name("pg_am", "amname", row.oid(&format!("{prefix}method")))?;
-        Ok(self.named(row, &format!("{prefix}name"), &format!("{prefix}namespace"))?.map(|mut found| {
+        Ok(self.named_identity(row, &format!("{prefix}name"), &format!("{prefix}namespace"))?.map(|mut found| {
             found.text = format!("{} USING {}", found.text, quoted(&method));
             found.names.insert(0, method);
             found
         }))
     }
 
-    fn family_member(&self, row: &Row, is_operator: bool) -> Found {
+    fn family_member(&self, row: &Row, is_operator: bool) -> IdentityResult {
         let (noun, prefix, number) =
             if is_operator { ("operator", "amop", "amopstrategy") } else { ("function", "amproc", "amprocnum") };
         let (number, column) = (row.number(number), |name: &str| row.oid(&format!("{prefix}{name}")));
@@ -274,8 +280,9 @@ impl NameReader<'_> {
         }))
     }
 
-    fn default_acl(&self, row: &Row) -> Found {
-        let (letter, mut found) = (row.letter("defaclobjtype"), plain(self.0.roles().name_of(row.oid("defaclrole"))));
+    fn default_acl(&self, row: &Row) -> IdentityResult {
+        let (letter, mut found) =
+            (row.letter("defaclobjtype"), unquoted_identity(self.0.roles().name_of(row.oid("defaclrole"))));
         found.text = format!("for role {}", quoted(&found.text));
         if row.oid("defaclnamespace") != 0 {
             let schema = self.schema(row.oid("defaclnamespace"))?;
@@ -288,7 +295,7 @@ impl NameReader<'_> {
         Ok(Some(ObjectIdentity { text, arguments, ..found }))
     }
 
-    fn published(&self, member: Option<ObjectIdentity>, publication: u32) -> Found {
+    fn published(&self, member: Option<ObjectIdentity>, publication: u32) -> IdentityResult {
         let publication = self.name("pg_publication", "pubname", publication)?;
         Ok(member.map(|member| ObjectIdentity {
             text: format!("{} in publication {publication}", member.text),

@@ -85,7 +85,7 @@ pub fn resolve(catalog: &Arc<CatalogSnapshot>, reference: &ObjectReference) -> S
     let arguments = reference.arguments.as_deref().unwrap_or_default();
     let [first, argument] = [names, arguments].map(|list| list.first().map_or("", String::as_str));
     if let Some(kind) = NAMED_KINDS.iter().find(|named_kind| named_kind.noun == kind) {
-        return lookup.named(kind, names);
+        return lookup.address_by_name(kind, names);
     }
     match kind {
         "table column" | "foreign table column" | "default value" => lookup.column(kind, names),
@@ -172,7 +172,7 @@ impl NameResolver<'_> {
         Ok(rows)
     }
 
-    fn named(&self, kind: &NamedKind, names: &[String]) -> SqlResult<Address> {
+    fn address_by_name(&self, kind: &NamedKind, names: &[String]) -> SqlResult<Address> {
         let whole = names.join(".");
         let rows = match kind.schema_column {
             "" => Row::matching(self.0, kind.table, kind.name_column, &Value::text(whole.as_str()))?,

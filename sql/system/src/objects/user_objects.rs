@@ -77,7 +77,7 @@ pub struct View<'a> {
 }
 
 /// Calls `read` for each object of a kind, with an analyser catalog that contains the object.
-fn each<'a, T>(
+fn for_each_object<'a, T>(
     snapshot: &'a CatalogSnapshot,
     kind: ObjectKind,
     read: impl Fn(&pg::AnalyzerCatalog, &'a Object) -> T,
@@ -102,7 +102,7 @@ pub fn views(snapshot: &CatalogSnapshot) -> SqlResult<Vec<View<'_>>> {
         ColumnDescriptor::new(number, name, ColumnType { pg_type, type_mod })
     };
     let schemas = snapshot.searched().lookup_order();
-    let views = each(snapshot, ObjectKind::View, |names, object| {
+    let views = for_each_object(snapshot, ObjectKind::View, |names, object| {
         let collated = names.view_collations(object.id, &pg::SessionSnapshot::without_path()).unwrap_or_default();
         let mut columns = names.shown_columns_of_view(object.id);
         columns
@@ -125,7 +125,7 @@ pub fn rules(snapshot: &CatalogSnapshot) -> SqlResult<impl Iterator<Item = pg::d
     let rule_of = |names: &pg::AnalyzerCatalog, object: &Object| {
         names.rules().into_iter().find(|rule| pg::oids::object_of(rule.oid) == Some(object.id))
     };
-    Ok(each(snapshot, ObjectKind::Rule, rule_of)?.into_iter().flatten())
+    Ok(for_each_object(snapshot, ObjectKind::Rule, rule_of)?.into_iter().flatten())
 }
 
 /// Returns the COMMENT ON texts of user-defined objects. `oid` is a hint that only this object's comments are needed;

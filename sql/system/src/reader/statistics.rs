@@ -59,7 +59,7 @@ pub(super) struct ShownDistribution {
     /// `most_common_elems`, `most_common_elem_freqs` and `elem_count_histogram`.
     elements: [Value; 3],
     /// The oids of the type and the collation of the values.
-    of: (u32, u32),
+    type_and_collation: (u32, u32),
 }
 
 /// Decodes values of the type `of` from its binary format.
@@ -103,7 +103,7 @@ impl ShownDistribution {
             bounds: listed(&distribution.bounds)?,
             correlation: distribution.correlation,
             elements,
-            of,
+            type_and_collation: of,
         })
     }
 
@@ -116,9 +116,9 @@ impl ShownDistribution {
     /// Returns the row of `pg_statistic` for the column `number` of a relation.
     pub fn catalog_row(self, relation: u32, number: i16, inherited: bool) -> Vec<Value> {
         const SLOTS: usize = 5;
-        let (equal, less) = pg::statistics::comparison_operators(self.of.0);
+        let (equal, less) = pg::statistics::comparison_operators(self.type_and_collation.0);
         let correlation = list(self.correlation.into_iter().map(Value::Float4));
-        let element = element_type(self.of.0);
+        let element = element_type(self.type_and_collation.0);
         let equal_elements = element.map_or(0, |of| pg::statistics::comparison_operators(of).0);
         let [elements, element_frequencies, count_histogram] = self.elements;
         let slots = [
@@ -130,8 +130,8 @@ impl ShownDistribution {
         ];
         let filled = slots.into_iter().filter(|(_, _, numbers, values)| !(numbers.is_null() && values.is_null()));
         // A `tsvector` has no collation, but its lexemes are texts.
-        let has_lexemes = self.of.1 == 0 && element == Some(pg::oid::TEXT);
-        let collation = if has_lexemes { oids::collation_of(PgType::Text) } else { self.of.1 };
+        let has_lexemes = self.type_and_collation.1 == 0 && element == Some(pg::oid::TEXT);
+        let collation = if has_lexemes { oids::collation_of(PgType::Text) } else { self.type_and_collation.1 };
         let mut slots = Vec::from_iter(filled.map(|(kind, operator, numbers, values)| {
             [Value::Int2(kind), Value::Oid(operator), Value::Oid(collation), numbers, values]
         }));

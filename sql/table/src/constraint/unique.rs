@@ -157,7 +157,7 @@ impl ConstraintEnforcer<'_> {
             return several(txn, &keys).await?.map_or(Ok(()), |[(key, _), _]| Err(duplicate(&key)));
         }
         let guards = keys.iter().map(|key| codec.guard(key)).collect::<SqlResult<Vec<Bytes>>>()?;
-        self.meet(txn, &guards).await?;
+        self.lock_guard_keys(txn, &guards).await?;
         let mut waited = BTreeSet::new();
         for _ in 0..MAX_ROUNDS {
             let reader = self.reader.at_fresh_snapshot();
@@ -172,7 +172,7 @@ impl ConstraintEnforcer<'_> {
                 }
                 return Err(duplicate(&two[0].0));
             }
-            txn.lock_rows(&others, &self.looking(RowLockMode::KeyShare)).await?;
+            txn.lock_rows(&others, &self.check_lock(RowLockMode::KeyShare)).await?;
             waited.extend(others);
         }
         Err(restless())
@@ -180,17 +180,17 @@ impl ConstraintEnforcer<'_> {
 
     /// Locks the guard keys of the unique values that are about to be checked. Another transaction that checks one of
     /// these values then has to wait until this one ends.
-    async fn meet(&self, txn: &Txn, guards: &[Bytes]) -> SqlResult<()> {
+    async fn lock_guard_keys(&self, txn: &Txn, guards: &[Bytes]) -> SqlResult<()> {
         if self.state.plant.has(Planted::UniqueCheckWithoutLock) {
             return Ok(());
         }
-        let lock = RowLock { absent: true, ..self.looking(RowLockMode::Update) };
+        let lock = RowLock { absent: true, ..self.check_lock(RowLockMode::Update) };
         txn.lock_rows(guards, &lock).await?;
         guards.iter().try_for_each(|guard| txn.lock(guard.clone()))?;
         Ok(txn.make_room().await?)
     }
 
-    fn looking(&self, mode: RowLockMode) -> RowLock {
+    fn check_lock(&self, mode: RowLockMode) -> RowLock {
         self.state.locking.request(mode, OnLocked::Wait)
     }
 }

@@ -181,11 +181,11 @@ impl Account {
             return Ok(());
         }
         self.unchecked.store(0, Relaxed);
-        if METER.get().is_none_or(|meter| self.affords(*meter, more)) { Ok(()) } else { Err(out_of_memory()) }
+        if METER.get().is_none_or(|meter| self.has_room_for(*meter, more)) { Ok(()) } else { Err(out_of_memory()) }
     }
 
     /// Whether `more` bytes fit below the process's limit, or into what is left of `OVERDRAFT_BYTES`.
-    fn affords(&self, meter: &dyn Meter, more: usize) -> bool {
+    fn has_room_for(&self, meter: &dyn Meter, more: usize) -> bool {
         if meter.lacks(more) {
             return self.overdraft.load(Relaxed).saturating_add_unsigned(more as u64) <= OVERDRAFT_BYTES;
         }
@@ -206,7 +206,7 @@ impl Account {
         let Some(meter) = METER.get() else { return Ok(self.grant(true)) };
         if self.number.load(Relaxed) == 0 {
             if self.unrequested.load(Relaxed).saturating_add_unsigned(more as u64) < LARGE_BYTES
-                && self.affords(*meter, more)
+                && self.has_room_for(*meter, more)
             {
                 return Ok(self.grant(false));
             }
@@ -216,7 +216,7 @@ impl Account {
         if !QUEUE.lock().admits(number, pressure, now) {
             return Ok(false);
         }
-        if self.affords(*meter, more) {
+        if self.has_room_for(*meter, more) {
             return Ok(self.grant(true));
         }
         if QUEUE.lock().waits_at_limit(number, now) { Ok(false) } else { Err(out_of_memory()) }

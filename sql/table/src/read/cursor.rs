@@ -54,7 +54,7 @@ pub struct IndexCursor {
     offset: usize,
     /// The rows that were fetched by key. The field `given` counts how many of them the cursor has returned.
     rows: SmallVec<[(Bytes, Bytes); 1]>,
-    given: usize,
+    returned_count: usize,
     /// Whether the scan returns index entries whose rows must still be fetched.
     fetches_rows: bool,
     batch_rows: usize,
@@ -120,9 +120,9 @@ impl IndexCursor {
     /// Takes the next row.
     #[inline]
     pub fn step(&mut self) -> Step<'_> {
-        if self.given < self.rows.len() {
-            let (key, value) = &self.rows[self.given];
-            self.given += 1;
+        if self.returned_count < self.rows.len() {
+            let (key, value) = &self.rows[self.returned_count];
+            self.returned_count += 1;
             return Step::Row(key, value);
         }
         if self.has_entry() && !self.fetches_rows {
@@ -214,7 +214,7 @@ impl IndexRead<'_> {
     pub fn fill_from_cache(self, cursor: &mut IndexCursor) -> bool {
         let key = cursor.single_key().filter(|_| self.rows_of.is_none());
         let Some(mut values) = key.and_then(|key| self.txn.get_cached(std::slice::from_ref(key))) else { return false };
-        cursor.given = 0;
+        cursor.returned_count = 0;
         cursor.rows.clear();
         cursor.rows.extend(cursor.keys.pop_front().zip(values.pop().flatten()));
         true
@@ -237,7 +237,7 @@ impl IndexRead<'_> {
             }
         } else {
             for (owner, cursor) in
-                cursors.iter_mut().enumerate().filter(|(_, cursor)| cursor.given == cursor.rows.len())
+                cursors.iter_mut().enumerate().filter(|(_, cursor)| cursor.returned_count == cursor.rows.len())
             {
                 let count = cursor.keys.len().min(cursor.batch_rows).min(most_keys - batch.keys.len());
                 batch.keys.extend(cursor.keys.drain(..count));
@@ -253,7 +253,8 @@ impl IndexRead<'_> {
         if first.filters.is_empty() || batch.owners.first() == Some(&0) {
             first.batch_rows = MAX_BATCH_ROWS.min(first.batch_rows * BATCH_GROWTH);
         }
-        (first.filtered_page_rows, first.given) = (MAX_BATCH_ROWS.min(first.filtered_page_rows * BATCH_GROWTH), 0);
+        (first.filtered_page_rows, first.returned_count) =
+            (MAX_BATCH_ROWS.min(first.filtered_page_rows * BATCH_GROWTH), 0);
         first.rows.clear();
         let (mut count, mut bytes) = (0, 0);
         for ((owner, key), value) in batch.get(self.txn).await? {
@@ -334,7 +335,9 @@ fn take_entries(
     most_keys: usize,
     batch: &mut KeyBatch,
 ) -> SqlResult<()> {
-    for (owner, cursor) in cursors.iter_mut().enumerate().filter(|(_, cursor)| cursor.given == cursor.rows.len()) {
+    for (owner, cursor) in
+        cursors.iter_mut().enumerate().filter(|(_, cursor)| cursor.returned_count == cursor.rows.len())
+    {
         let end = most_keys.min(batch.keys.len() + cursor.batch_rows);
         while batch.keys.len() < end
             && cursor.has_entry()

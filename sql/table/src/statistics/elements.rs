@@ -31,7 +31,7 @@ pub fn element_type(type_oid: u32) -> Option<u32> {
 }
 
 /// The count of one element.
-struct Tally {
+struct ElementCount {
     value: Value,
     /// The number of rows in which the element was seen since it was last forgotten.
     rows: usize,
@@ -44,7 +44,7 @@ struct Tally {
 /// Counts in how many rows each element occurs.
 struct ElementCounter {
     /// The elements by their sort keys.
-    tallies: BTreeMap<Vec<u8>, Tally>,
+    tallies: BTreeMap<Vec<u8>, ElementCount>,
     /// The number of counted elements after which the rare ones are forgotten.
     bucket_width: usize,
     /// The number of distinct elements in each finished row.
@@ -65,7 +65,7 @@ impl ElementCounter {
         let (row, before) = (self.row_counts.len() + 1, self.total);
         for (key, value) in elements {
             let error = self.total / self.bucket_width;
-            let tally = self.tallies.entry(key).or_insert(Tally { value, rows: 0, error, last_row: 0 });
+            let tally = self.tallies.entry(key).or_insert(ElementCount { value, rows: 0, error, last_row: 0 });
             if std::mem::replace(&mut tally.last_row, row) == row {
                 continue;
             }
@@ -79,7 +79,7 @@ impl ElementCounter {
     }
 
     /// Returns the `wanted` most common elements at most, in the order of their sort keys.
-    fn most_common(&self, target_count: usize) -> Vec<&Tally> {
+    fn most_common(&self, target_count: usize) -> Vec<&ElementCount> {
         let (cutoff, mut bytes) = (MIN_COUNT_PER_ERROR * self.total / self.bucket_width, 0);
         let listable = self.tallies.iter().filter(|(key, tally)| tally.rows > cutoff && key.len() <= MAX_VALUE_BYTES);
         let mut common = Vec::from_iter(listable);

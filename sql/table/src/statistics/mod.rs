@@ -483,7 +483,7 @@ impl Statistics {
             let options = ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() };
             let mut scan = reader.scan(ScanOptions { on_demand: job.is_some(), ..options });
             while let Some(page) = next_page(&mut scan, job, |page| page.row_count).await? {
-                page.rows.iter().for_each(|(key, value)| sampler.see(key, value));
+                page.rows.iter().for_each(|(key, value)| sampler.consider_row(key, value));
                 yield_once().await;
             }
         }

@@ -67,7 +67,7 @@ pub struct ColumnSummary {
 #[derive(Default)]
 pub(super) struct Sampler {
     summary: Summary,
-    drawn: BinaryHeap<(u64, Vec<u8>, Bytes)>,
+    sampled_rows: BinaryHeap<(u64, Vec<u8>, Bytes)>,
     drawn_bytes: usize,
     /// The smallest key hash that has been dropped from the sample. Rows with this or a greater hash are skipped.
     bound: Option<u64>,
@@ -80,14 +80,14 @@ fn hash(bytes: &[u8]) -> u64 {
 }
 
 impl Sampler {
-    pub(super) fn see(&mut self, key: &[u8], value: &[u8]) {
+    pub(super) fn consider_row(&mut self, key: &[u8], value: &[u8]) {
         let (hash, bytes) = (hash(key), key.len() + value.len());
         self.summary.rows += 1;
         self.summary.bytes += bytes as u64;
         if self.bound.is_some_and(|bound| hash >= bound) {
             return;
         }
-        self.drawn.push((hash, key.to_vec(), Bytes::copy_from_slice(value)));
+        self.sampled_rows.push((hash, key.to_vec(), Bytes::copy_from_slice(value)));
         self.drawn_bytes += bytes;
         self.thin_out(DRAWN_ROWS, DRAWN_BYTES);
     }
@@ -99,14 +99,14 @@ impl Sampler {
 
     /// Returns the keys and values of the sampled rows, ordered by key.
     pub(super) fn rows(&self) -> Vec<(&[u8], &Bytes)> {
-        let mut rows = Vec::from_iter(self.drawn.iter().map(|(_, key, value)| (&key[..], value)));
+        let mut rows = Vec::from_iter(self.sampled_rows.iter().map(|(_, key, value)| (&key[..], value)));
         rows.sort_unstable_by_key(|(key, _)| *key);
         rows
     }
 
     fn thin_out(&mut self, rows: usize, bytes: usize) {
-        while (self.drawn.len() > rows || self.drawn_bytes > bytes)
-            && let Some((hash, key, value)) = self.drawn.pop()
+        while (self.sampled_rows.len() > rows || self.drawn_bytes > bytes)
+            && let Some((hash, key, value)) = self.sampled_rows.pop()
         {
             self.drawn_bytes -= key.len() + value.len();
             self.bound = Some(hash);
@@ -118,7 +118,7 @@ impl Sampler {
         const FRAME_BYTES: usize = 2;
         let codec = TableCodec::new(table);
         let mut seen = vec![(HashMap::<u64, usize>::new(), 0); table.columns.len()];
-        for (_, key, value) in &self.drawn {
+        for (_, key, value) in &self.sampled_rows {
             let row = codec.decode(key, value)?;
             for ((datum, column), (counts, bytes)) in
                 row.iter().zip(&table.columns).zip(&mut seen).filter(|((datum, _), _)| !datum.is_null())
@@ -128,7 +128,7 @@ impl Sampler {
                 *bytes += stored.len() - FRAME_BYTES;
             }
         }
-        let drawn = self.drawn.len() as f64;
+        let drawn = self.sampled_rows.len() as f64;
         for (column, (counts, bytes)) in table.columns.iter().zip(seen).filter(|_| drawn > 0.0) {
             let values: usize = counts.values().sum();
             let distinct = distinct(counts.values().copied(), drawn / self.summary.rows as f64);
@@ -141,7 +141,7 @@ impl Sampler {
         }
         self.thin_out(STORED_ROWS, STORED_BYTES);
         let mut rows = SortedRunBuilder::default();
-        self.drawn.iter().for_each(|(_, key, value)| rows.push(key, value));
+        self.sampled_rows.iter().for_each(|(_, key, value)| rows.push(key, value));
         Ok((self.summary, rows.sort()?))
     }
 }

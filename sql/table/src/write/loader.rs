@@ -124,7 +124,7 @@ impl Loader {
 }
 
 /// A part of a sorted run in the temporary file.
-struct Piece {
+struct RunSegment {
     first_key: Bytes,
     extent: Extent,
 }
@@ -132,7 +132,7 @@ struct Piece {
 /// Sorted runs in one temporary file.
 struct Runs {
     file: SpillFile,
-    pieces: Vec<Piece>,
+    pieces: Vec<RunSegment>,
     /// The memory, in bytes, that merging these runs may need besides its output. The merge holds at most one piece of
     /// each run, so this is the sum of each run's largest piece.
     merge_bytes: usize,
@@ -147,7 +147,7 @@ impl Runs {
         let mut largest = 0;
         while let Some(first_key) = run.first_key().map(Bytes::copy_from_slice) {
             let (piece, rest) = run.split(|_, bytes| bytes <= piece_bytes);
-            self.pieces.push(Piece { first_key, extent: self.file.append(piece.bytes())? });
+            self.pieces.push(RunSegment { first_key, extent: self.file.append(piece.bytes())? });
             (largest, run) = (largest.max(piece.bytes().len()), rest);
         }
         self.merge_bytes += largest;
@@ -164,7 +164,7 @@ impl Runs {
 struct Merge {
     file: SpillFile,
     /// The pieces of the sorted runs that the merge has not read yet. The one with the smallest first key is last.
-    unread: Vec<Piece>,
+    unread: Vec<RunSegment>,
     /// Rows that the merge has read but cannot output yet, because the unread part of some sorted run may have smaller
     /// keys.
     held: SortedRunBuilder,

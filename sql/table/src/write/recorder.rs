@@ -70,7 +70,7 @@ struct State {
     /// The transaction's current catalog, and the ids of the definitions that a decoder needs of it.
     catalog: Arc<CatalogSnapshot>,
     changed: Vec<u32>,
-    noted: NotedCatalog,
+    noted_catalog: NotedCatalog,
     /// Whether `noted` is up to date with `catalog`.
     is_noted: bool,
     /// The committed catalog at the transaction's first write; empty if the database had no publication then.
@@ -174,13 +174,13 @@ impl ChangeRecorder {
 
     /// Returns what the notes so far say about the catalog, for a savepoint.
     pub fn noted_catalog(&self) -> NotedCatalog {
-        self.state.lock().noted.clone()
+        self.state.lock().noted_catalog.clone()
     }
 
     /// Goes back to an earlier result of [`Self::noted_catalog`], after a rollback to a savepoint.
     pub fn roll_back_to(&self, noted: NotedCatalog) {
         let mut state = self.state.lock();
-        (state.noted, state.is_noted) = (noted, false);
+        (state.noted_catalog, state.is_noted) = (noted, false);
     }
 
     /// Stops recording the changes of the table with this id.
@@ -307,10 +307,10 @@ impl State {
     /// Notes the definitions in which the transaction's catalog differs from the noted one.
     fn note_definitions(&mut self, txn: &Txn) -> SqlResult<()> {
         self.is_noted = true;
-        if self.changed.is_empty() && self.noted.0.is_none() {
+        if self.changed.is_empty() && self.noted_catalog.0.is_none() {
             return Ok(());
         }
-        let (catalog, (before, noted)) = (Arc::clone(&self.catalog), self.noted.0.clone().unwrap_or_default());
+        let (catalog, (before, noted)) = (Arc::clone(&self.catalog), self.noted_catalog.0.clone().unwrap_or_default());
         let entry = |catalog: &CatalogSnapshot, id: u32| {
             (catalog.by_id(id).map(Arc::as_ptr), catalog.object(id).map(Arc::as_ptr))
         };
@@ -320,7 +320,7 @@ impl State {
             let sequence = self.take_sequence();
             self.write_note(txn, sequence, note)?;
         }
-        self.noted = NotedCatalog(Some((catalog, Arc::new(ids))));
+        self.noted_catalog = NotedCatalog(Some((catalog, Arc::new(ids))));
         Ok(())
     }
 }

@@ -277,7 +277,7 @@ pub fn violated_by_some_row(table: &TableDescriptor, name: &str) -> SqlError {
 }
 
 /// Formats a value for an error message, and truncates it if it is long.
-pub(crate) fn shown(datum: &Datum, column: &catalog::ColumnDescriptor) -> String {
+pub(crate) fn format_truncated(datum: &Datum, column: &catalog::ColumnDescriptor) -> String {
     if datum.is_null() {
         return "null".into();
     }
@@ -296,7 +296,7 @@ pub fn failing_row(table: &TableDescriptor, row: &[Datum]) -> String {
 
 /// Like [`failing_row`], with only the columns at these positions.
 pub fn failing_columns(table: &TableDescriptor, row: &[Datum], positions: impl Iterator<Item = usize>) -> String {
-    let values: Vec<String> = positions.map(|at| shown(&row[at], &table.columns[at])).collect();
+    let values: Vec<String> = positions.map(|at| format_truncated(&row[at], &table.columns[at])).collect();
     format!("Failing row contains ({}).", values.join(", "))
 }
 
@@ -308,7 +308,7 @@ pub fn duplicate(table: &TableDescriptor, row: &[Datum]) -> SqlError {
 
 fn violated(table: &TableDescriptor, constraint: &str, values: &[(usize, &Datum)]) -> SqlError {
     let names: Vec<_> = values.iter().map(|(at, _)| quoted(&table.columns[*at].name)).collect();
-    let values: Vec<String> = values.iter().map(|(at, value)| shown(value, &table.columns[*at])).collect();
+    let values: Vec<String> = values.iter().map(|(at, value)| format_truncated(value, &table.columns[*at])).collect();
     let detail = format!("Key ({})=({}) already exists.", names.join(", "), values.join(", "));
     unique_violation(table, constraint).with_detail(detail)
 }

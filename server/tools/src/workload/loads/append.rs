@@ -163,27 +163,27 @@ async fn perform(table: &Table, attempt: &mut Attempt<'_>, step: &Step, alone: b
             attempt.operations.push(Operation::Append(n as u64, value));
             let text = value.to_string();
             match alone {
-                true => attempt.alone(table.append, &[&key(n), &n, &text]).await?,
+                true => attempt.run_autocommit(table.append, &[&key(n), &n, &text]).await?,
                 false => attempt.ask(table.append, &[&key(n), &n, &text]).await?,
             };
         }
         Step::Read(n) => {
             let rows = match alone {
-                true => attempt.alone(table.read, &[&key(n)]).await?,
+                true => attempt.run_autocommit(table.read, &[&key(n)]).await?,
                 false => attempt.ask(table.read, &[&key(n)]).await?,
             };
             attempt.operations.push(Operation::List(n as u64, list(&rows)?));
         }
         Step::ReadByIndex(n) => {
             let rows = match alone {
-                true => attempt.alone(table.read_by_index, &[&n]).await?,
+                true => attempt.run_autocommit(table.read_by_index, &[&n]).await?,
                 false => attempt.ask(table.read_by_index, &[&n]).await?,
             };
             attempt.operations.push(Operation::List(n as u64, list(&rows)?));
         }
         Step::ReadRange(first, last) => {
             let rows = match alone {
-                true => attempt.alone(table.read_range, &[&first, &last]).await?,
+                true => attempt.run_autocommit(table.read_range, &[&first, &last]).await?,
                 false => attempt.ask(table.read_range, &[&first, &last]).await?,
             };
             push_lists(attempt, &rows, first..=last)?;
@@ -239,7 +239,7 @@ impl Load for Append {
 
     async fn look(&self, attempt: &mut Attempt<'_>) -> Result<(), Error> {
         let last = self.lists.lock().next - 1;
-        let rows = attempt.alone(self.table.read_all, &[]).await?;
+        let rows = attempt.run_autocommit(self.table.read_all, &[]).await?;
         push_lists(attempt, &rows, 0..=last)
     }
 }

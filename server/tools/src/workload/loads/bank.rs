@@ -83,7 +83,7 @@ impl Load for Bank {
             return self.transfer(attempt, chance).await;
         }
         let rows = match chance.random_bool(0.5) {
-            true => attempt.alone(BALANCES, &[]).await?,
+            true => attempt.run_autocommit(BALANCES, &[]).await?,
             false => {
                 attempt.begin(true).await?;
                 let rows = attempt.ask(BALANCES, &[]).await?;

@@ -50,7 +50,7 @@ impl Load for Register {
             let write = if k < REGISTERS / 2 && chance.random_bool(0.5) { UPDATE } else { WRITE };
             attempt.operations.push(Operation::Write(k as u64, value as u64));
             if !in_transaction {
-                attempt.alone(write, &[&k, &value]).await?;
+                attempt.run_autocommit(write, &[&k, &value]).await?;
                 return Ok(());
             }
             attempt.begin(false).await?;
@@ -58,7 +58,7 @@ impl Load for Register {
             return attempt.commit().await;
         }
         let rows = match in_transaction {
-            false => attempt.alone(READ, &[&k]).await?,
+            false => attempt.run_autocommit(READ, &[&k]).await?,
             true => {
                 attempt.begin(chance.random_bool(0.5)).await?;
                 let rows = attempt.ask(READ, &[&k]).await?;
@@ -72,7 +72,7 @@ impl Load for Register {
 
     async fn look(&self, attempt: &mut Attempt<'_>) -> Result<(), Error> {
         for k in 0..REGISTERS {
-            let rows = attempt.alone(READ, &[&k]).await?;
+            let rows = attempt.run_autocommit(READ, &[&k]).await?;
             attempt.operations.push(seen(k, &rows)?);
         }
         Ok(())

@@ -28,7 +28,7 @@ impl Load for Sequence {
 
     async fn step(&self, attempt: &mut Attempt<'_>, chance: &mut ChaCha8Rng) -> Result<(), Error> {
         if chance.random_bool(0.5) {
-            let rows = attempt.alone(DRAW, &[]).await?;
+            let rows = attempt.run_autocommit(DRAW, &[]).await?;
             attempt.operations.extend(drawn(&rows)?);
             return Ok(());
         }
@@ -44,7 +44,7 @@ impl Load for Sequence {
     }
 
     async fn look(&self, attempt: &mut Attempt<'_>) -> Result<(), Error> {
-        let rows = attempt.alone(DRAW, &[]).await?;
+        let rows = attempt.run_autocommit(DRAW, &[]).await?;
         attempt.operations.extend(drawn(&rows)?);
         Ok(())
     }

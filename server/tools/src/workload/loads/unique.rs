@@ -24,7 +24,7 @@ pub(super) struct Unique(AtomicU64);
 
 impl Unique {
     /// Returns a unique row id, and a value that other sessions also try to insert.
-    fn wish(&self, chance: &mut ChaCha8Rng) -> (i64, i64) {
+    fn next_insert(&self, chance: &mut ChaCha8Rng) -> (i64, i64) {
         let id = self.0.fetch_add(1, Ordering::Relaxed);
         (id as i64, (id / ASKERS + chance.random_range(0..ASKERS)) as i64)
     }
@@ -40,15 +40,15 @@ impl Load for Unique {
     }
 
     async fn step(&self, attempt: &mut Attempt<'_>, chance: &mut ChaCha8Rng) -> Result<(), Error> {
-        let (id, value) = self.wish(chance);
+        let (id, value) = self.next_insert(chance);
         attempt.operations.push(Operation::Insert(value as u64));
         if chance.random_bool(0.5) {
-            attempt.alone(INSERT, &[&id, &value]).await?;
+            attempt.run_autocommit(INSERT, &[&id, &value]).await?;
             return Ok(());
         }
         attempt.begin(false).await?;
         attempt.ask(INSERT, &[&id, &value]).await?;
-        let (id, other) = self.wish(chance);
+        let (id, other) = self.next_insert(chance);
         if other != value {
             attempt.operations.push(Operation::Insert(other as u64));
             attempt.ask(INSERT, &[&id, &other]).await?;
@@ -61,7 +61,7 @@ impl Load for Unique {
 
     async fn look(&self, attempt: &mut Attempt<'_>) -> Result<(), Error> {
         for rows in [ROWS, ROWS_BY_INDEX] {
-            let rows = attempt.alone(rows, &[]).await?;
+            let rows = attempt.run_autocommit(rows, &[]).await?;
             let values = rows.iter().map(|row| row.try_get::<_, i64>(0).map(|value| value as u64));
             attempt.operations.push(Operation::Rows(values.collect::<Result<_, _>>()?));
         }

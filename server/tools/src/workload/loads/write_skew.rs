@@ -62,7 +62,7 @@ impl Load for WriteSkew {
 
     async fn look(&self, attempt: &mut Attempt<'_>) -> Result<(), Error> {
         let mut pairs = [[false; 2]; PAIRS as usize];
-        for row in attempt.alone(LOOK_AT_ALL, &[]).await? {
+        for row in attempt.run_autocommit(LOOK_AT_ALL, &[]).await? {
             let (pair, who): (i64, i64) = (row.try_get(0)?, row.try_get(1)?);
             if let Some(on) = pairs.get_mut(pair as usize) {
                 on[usize::from(who == 1)] = row.try_get(2)?;

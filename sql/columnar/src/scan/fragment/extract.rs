@@ -37,7 +37,8 @@ pub fn push_down(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>>
         if let Some(scan) = node.downcast_ref().and_then(partial_aggregate) {
             return Ok(Transformed::yes(scan));
         }
-        let fragment = node.downcast_ref().and_then(top).or_else(|| node.is::<FilterExec>().then(|| filter(&node))?);
+        let fragment =
+            node.downcast_ref().and_then(push_down_top_n).or_else(|| node.is::<FilterExec>().then(|| filter(&node))?);
         match fragment {
             Some(scan) => node.transform_up(|below| match below.is::<RegionScan>() {
                 true => Ok(Transformed::yes(Arc::clone(&scan))),
@@ -50,16 +51,16 @@ pub fn push_down(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>>
 }
 
 /// A scan with the filters and projections directly above it, flattened into expressions over the scan's columns.
-struct Chain<'a> {
+struct ScanPipeline<'a> {
     scan: &'a RegionScan,
     conditions: Vec<Expr>,
     columns: Vec<Expr>,
 }
 
-impl<'a> Chain<'a> {
+impl<'a> ScanPipeline<'a> {
     fn of(node: &'a Arc<dyn ExecutionPlan>) -> Option<Self> {
         if let Some(filter) = node.downcast_ref::<FilterExec>().filter(|_| node.fetch().is_none()) {
-            let mut chain = Chain::of(filter.input())?;
+            let mut chain = ScanPipeline::of(filter.input())?;
             for condition in split_conjunction(filter.predicate()) {
                 chain.conditions.push(chain.inlined(condition)?);
             }
@@ -69,15 +70,15 @@ impl<'a> Chain<'a> {
             return Some(chain);
         }
         if let Some(projection) = node.downcast_ref::<ProjectionExec>() {
-            let chain = Chain::of(projection.input())?;
+            let chain = ScanPipeline::of(projection.input())?;
             let columns = projection.expr().iter().map(|column| chain.inlined(&column.expr)).collect::<Option<_>>()?;
-            return Some(Chain { columns, ..chain });
+            return Some(ScanPipeline { columns, ..chain });
         }
         let scan = node.downcast_ref::<RegionScan>().filter(|scan| scan.takes_fragment())?;
         let schema = node.schema();
         let columns =
             schema.fields().iter().enumerate().map(|(at, field)| Arc::new(Column::new(field.name(), at)) as Expr);
-        Some(Chain { scan, conditions: Vec::new(), columns: columns.collect() })
+        Some(ScanPipeline { scan, conditions: Vec::new(), columns: columns.collect() })
     }
 
     /// Rewrites `expr` to read the scan's columns directly, by inlining the projections between the scan and `expr`.
@@ -111,16 +112,16 @@ impl<'a> Chain<'a> {
 
 /// Pushes a filter down: returns the scan below it, extended by the conditions that stores can evaluate.
 fn filter(node: &Arc<dyn ExecutionPlan>) -> Option<Arc<dyn ExecutionPlan>> {
-    let (chain, mut encoder) = (Chain::of(node)?, Encoder::default());
+    let (chain, mut encoder) = (ScanPipeline::of(node)?, Encoder::default());
     let conditions = Vec::from_iter(chain.conditions.iter().filter_map(|condition| encoder.node(condition)));
     let spec = (!conditions.is_empty()).then(|| FragmentSpec { conditions, ..FragmentSpec::default() })?;
     Some(Arc::new(chain.scan.with_fragment(chain.fragment(spec, encoder)?, chain.scan.properties())))
 }
 
 /// Pushes a sort with a LIMIT down: returns the scan below it, extended so that stores send only their top N rows.
-fn top(sort: &SortExec) -> Option<Arc<dyn ExecutionPlan>> {
+fn push_down_top_n(sort: &SortExec) -> Option<Arc<dyn ExecutionPlan>> {
     let fetch = sort.fetch().filter(|fetch| *fetch <= MOST_ROWS)? as u64;
-    let (chain, mut encoder) = (Chain::of(sort.input())?, Encoder::default());
+    let (chain, mut encoder) = (ScanPipeline::of(sort.input())?, Encoder::default());
     let mut spec = FragmentSpec { fetch, ..chain.spec(&mut encoder)? };
     for key in sort.expr() {
         let (descending, nulls_first) = (key.options.descending, key.options.nulls_first);
@@ -136,7 +137,7 @@ fn partial_aggregate(aggregate: &AggregateExec) -> Option<Arc<dyn ExecutionPlan>
         && aggregate.limit_options().is_none()
         && *aggregate.group_clustering_mode() == GroupClusteringMode::None
         && aggregate.aggr_expr().iter().all(|call| !call.is_distinct() && call.order_bys().is_empty());
-    let (chain, mut encoder) = (Chain::of(aggregate.input()).filter(|_| is_plain)?, Encoder::default());
+    let (chain, mut encoder) = (ScanPipeline::of(aggregate.input()).filter(|_| is_plain)?, Encoder::default());
     let keys = aggregate.group_expr().expr().iter().map(|(key, _)| chain.inlined(key)).collect::<Option<Vec<_>>>()?;
     let mut grouping =
         GroupingSpec { keys: keys.iter().map(|key| encoder.node(key)).collect::<Option<_>>()?, calls: Vec::new() };

@@ -50,7 +50,7 @@ use table::{
 use self::{records::Cursor, renumbering::Renumbering, roles::RoleMapping};
 use crate::{
     PendingDdl,
-    table::rewrite::{Copier, Rewrite, Source, missing_value},
+    table::rewrite::{Rewrite, RowCopier, Source, missing_value},
 };
 
 pub use self::records::{RecordSource, Records};
@@ -359,7 +359,7 @@ impl DatabaseCopy<'_> {
     async fn copy_table(&mut self, old: &TableDescriptor, cursor: &mut Cursor<'_>) -> SqlResult<Table> {
         let (stored, rewrite) = (self.stored(old)?, self.add_table(old)?);
         let (new, settings) = (rewrite.new.clone(), self.owner_settings(old));
-        let mut copier = Copier::new((self.gateway, self.backend), &stored, rewrite, settings.clone(), &settings);
+        let mut copier = RowCopier::new((self.gateway, self.backend), &stored, rewrite, settings.clone(), &settings);
         let mut writer = copier.writer(Xmin::FROZEN);
         while let Some(rows) = cursor.next_in(&old.rows()).await? {
             copier.copy_rows(&mut writer, &rows).await?;

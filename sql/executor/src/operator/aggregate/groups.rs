@@ -83,7 +83,7 @@ impl InputRow {
 }
 
 /// The state of one aggregate call in one group.
-struct Slot {
+struct AggregateSlot {
     accumulator: Accumulator,
     /// The number of this group's input values that are buffered in the aggregate call's sorter, not accumulated yet.
     waiting: u64,
@@ -98,7 +98,7 @@ pub(super) struct Groups {
     /// The first input row of each group (only the columns `InputRow::columns`), flattened into one vector in group
     /// order.
     first_rows: Vec<Value>,
-    slots: Vec<Slot>,
+    slots: Vec<AggregateSlot>,
     /// For each aggregate call, the sorter that buffers its inputs, if it needs one.
     sorters: Vec<Option<Sorter>>,
     heap_bytes: usize,
@@ -117,7 +117,9 @@ impl Groups {
 
     /// Returns the estimated memory of the groups in bytes, excluding `sorters`.
     pub fn bytes(&self) -> usize {
-        self.heap_bytes + self.first_rows.capacity() * size_of::<Value>() + self.slots.capacity() * size_of::<Slot>()
+        self.heap_bytes
+            + self.first_rows.capacity() * size_of::<Value>()
+            + self.slots.capacity() * size_of::<AggregateSlot>()
     }
 
     /// Starts the next group, with the current row as its first.
@@ -131,7 +133,7 @@ impl Groups {
             // Add the size of one input value to the memory estimate, because aggregates such as `min` keep a copy of
             // one.
             self.heap_bytes += function.values(input, &execution.state.registers).map_or(0, heap_bytes_of);
-            self.slots.push(Slot { accumulator: function.start(), waiting: 0 });
+            self.slots.push(AggregateSlot { accumulator: function.start(), waiting: 0 });
         }
         Ok(())
     }
@@ -187,7 +189,7 @@ impl Groups {
         let runtime = execution.runtime;
         for (at, (column, call)) in node.calls.iter().enumerate() {
             let (earlier, later) = self.slots.split_at_mut(group * node.calls.len() + at + 1);
-            let (function, Slot { accumulator, waiting }) =
+            let (function, AggregateSlot { accumulator, waiting }) =
                 (call.function(runtime)?, &mut earlier[group * node.calls.len() + at]);
             function.begin_sorted(accumulator, *waiting, execution).map_err(|error| execution.error(error))?;
             if let Some(Some(sorter)) = self.sorters.get_mut(at) {

@@ -28,7 +28,7 @@ pub(super) struct RowLocks {
     window: Option<usize>,
     /// The transaction of the last batched lock request, with its number of write buffer flushes ([`Txn::spill_count`])
     /// at that time. A later flush makes the request's results stale.
-    asked: Option<(Txn, u64)>,
+    last_request: Option<(Txn, u64)>,
     /// The keys of rows that were locked for a write but not written.
     pub unwritten: Vec<Bytes>,
     /// The keys of rows that were processed without a lock (optimistic mode): the first `BATCH_ROWS` and the latest
@@ -49,11 +49,11 @@ pub(super) enum LockState {
 
 impl RowLocks {
     pub fn note_request(&mut self, txn: &Txn) {
-        self.asked = Some((txn.clone(), txn.spill_count()));
+        self.last_request = Some((txn.clone(), txn.spill_count()));
     }
 
     fn has_spilled_since(&self) -> bool {
-        self.asked.as_ref().is_some_and(|(txn, spills)| txn.spill_count() != *spills)
+        self.last_request.as_ref().is_some_and(|(txn, spills)| txn.spill_count() != *spills)
     }
 }
 

@@ -128,7 +128,7 @@ impl Operator for ScanState {
                 Step::Row(key, value) if let Some(merge) = &mut self.corrections => {
                     merge.push(&node, key, value, execution)?
                 }
-                Step::Row(key, _) if self.sampler.is_some_and(|sampler| !sampler.takes(key)) => {}
+                Step::Row(key, _) if self.sampler.is_some_and(|sampler| !sampler.is_sampled(key)) => {}
                 Step::Row(key, value) => {
                     if let (Some(nearest), Access::Nearest(scan)) = (&mut self.nearest, &node.access) {
                         execution.set(scan.distance.column, nearest.distance_of(key));
@@ -185,7 +185,7 @@ impl ScanState {
     fn next_merged(&mut self, node: &Scan, execution: &mut Execution) -> SqlResult<bool> {
         let (Some(merge), Some(output)) = (&mut self.corrections, &mut self.output) else { return Ok(false) };
         while let Some(row) = merge.pop() {
-            if self.sampler.is_none_or(|sampler| sampler.takes(&row.key))
+            if self.sampler.is_none_or(|sampler| sampler.is_sampled(&row.key))
                 && output.offer(node, &row.key, &row.value, false, execution)?
             {
                 return Ok(true);

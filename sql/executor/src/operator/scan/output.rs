@@ -24,16 +24,16 @@ pub(super) struct Output {
     /// For an index-only scan: the decoder of the index's columns, and a buffer for the current row's key.
     entry: Option<(KeyDecoder, BytesMut)>,
     has_system_columns: bool,
-    locators: Option<Box<Locators>>,
+    locators: Option<Box<CtidState>>,
     rows: u64,
 }
 
 /// The state for computing the `ctid` of each scanned row, which is derived from the row's key and value.
-struct Locators {
+struct CtidState {
     codec: TableCodec,
     current: Locator,
     /// The hashed `ctid`s that this run of the scan has returned, to detect collisions.
-    given: Option<KeySet>,
+    returned_ctids: Option<KeySet>,
 }
 
 /// Returns the table columns that the scan outputs, as pairs of column position and register (value slot) index.
@@ -78,7 +78,7 @@ impl Output {
 
     /// Resets the state for a new run of the scan.
     pub(super) fn restart(&mut self) {
-        self.locators.iter_mut().for_each(|locators| locators.given = None);
+        self.locators.iter_mut().for_each(|locators| locators.returned_ctids = None);
     }
 
     /// Decodes a row into the registers (value slots), and returns whether it passes the filter. Fails with 54000 if
@@ -117,7 +117,7 @@ impl Output {
         }
         if let Some(locators) = self.locators.as_mut().filter(|locators| !locators.current.is_exact(&node.table)) {
             execution.state.locator_keys().insert(locators.current, key)?;
-            let assigned = locators.given.get_or_insert_with(|| KeySet::new(&execution.state.spill));
+            let assigned = locators.returned_ctids.get_or_insert_with(|| KeySet::new(&execution.state.spill));
             if !assigned.insert(&locators.current.to_bytes())? {
                 return Err(locator::ambiguous());
             }
@@ -157,7 +157,7 @@ fn filter_reads(node: &Scan, register: usize) -> bool {
 fn assign_system_columns(
     node: &Scan,
     (key, value): (&[u8], &[u8]),
-    locators: &mut Option<Box<Locators>>,
+    locators: &mut Option<Box<CtidState>>,
     registers: &mut [Value],
 ) -> SqlResult<()> {
     for (register, column) in &node.columns {
@@ -171,7 +171,11 @@ fn assign_system_columns(
             (ScanColumn::Xmin, out) => *out = table::codec::Xmin::of_row(value)?.value(),
             (ScanColumn::Ctid, out) => {
                 let locators = locators.get_or_insert_with(|| {
-                    Box::new(Locators { codec: TableCodec::new(&node.table), current: Locator::default(), given: None })
+                    Box::new(CtidState {
+                        codec: TableCodec::new(&node.table),
+                        current: Locator::default(),
+                        returned_ctids: None,
+                    })
                 });
                 locators.current = Locator::of(&node.table, &locators.codec, key, value)?;
                 *out = locators.current.value();

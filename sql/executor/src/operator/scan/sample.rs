@@ -40,7 +40,7 @@ impl Sampler {
         Ok(Sampler { seed, cutoff: (f64::from(percentage) / 100.0 * (1_u64 << 32) as f64).round() as u64 })
     }
 
-    pub(super) fn takes(self, key: &[u8]) -> bool {
+    pub(super) fn is_sampled(self, key: &[u8]) -> bool {
         let mut hasher = DefaultHasher::new();
         (self.seed, key.get(PREFIX_LEN..)).hash(&mut hasher);
         hasher.finish() >> 32 < self.cutoff

@@ -10,7 +10,7 @@ use rupg_sql::nodes::{ColumnRef, Equal, Node};
 use rupg_types::oid;
 
 use super::{
-    references::{Collector, References, assigned, select_of, type_name},
+    references::{ReferenceCollector, References, assigned, select_of, type_name},
     rewrite::{Rewriter, full_name},
     sites::NameLocations,
     source::{Source, first_target, parse_tree},
@@ -249,7 +249,7 @@ impl AnalyzerCatalog {
             return self.rewrite_text(id, (kind, &text), &session_snapshot, new);
         }
         let runtime = Runtime::naming(&session_snapshot, &names);
-        let mut collector = Collector::new(&runtime, catalog);
+        let mut collector = ReferenceCollector::new(&runtime, catalog);
         let trees = collector.expressions(expressions, &from).map_err(|error| error.with_position(None))?;
         if let Some(text) = names.with_citext_overloads(&statement, &trees, &session_snapshot)? {
             return self.rewrite_text(id, (kind, &text[kind.prefix().len()..]), &session_snapshot, new);

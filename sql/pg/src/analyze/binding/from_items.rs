@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use rupg_sql::nodes::RangeVar;
 
 use super::{
-    range_table::{RangeItem, Slot},
+    range_table::{ColumnSlot, RangeItem},
     rewrite::{RenameMode, Rewriter, relation_oid},
     sites::NameLocations,
 };
@@ -18,7 +18,7 @@ const MAX_STEM_BYTES: usize = 56;
 
 /// Returns the column names of a FROM item.
 fn column_names(item: &RangeItem) -> impl Iterator<Item = String> {
-    item.slots.iter().filter_map(|slot| if let Slot::Column(name, _) = slot { Some(name.clone()) } else { None })
+    item.slots.iter().filter_map(|slot| if let ColumnSlot::Column(name, _) = slot { Some(name.clone()) } else { None })
 }
 
 impl Rewriter<'_> {
@@ -42,9 +42,9 @@ impl Rewriter<'_> {
         let aliases = alias.map(|alias| words(&alias.colnames));
         let mut listed = aliases.clone().unwrap_or_default().into_iter();
         let columns = (1..i16::MAX).zip(&old.columns).map(|(number, column)| {
-            Slot::Column(listed.next().unwrap_or_else(|| column.name.clone()), (old.oid, number))
+            ColumnSlot::Column(listed.next().unwrap_or_else(|| column.name.clone()), (old.oid, number))
         });
-        let slots = Vec::from_iter(columns.chain([Slot::End(old.oid)]));
+        let slots = Vec::from_iter(columns.chain([ColumnSlot::End(old.oid)]));
         let name = alias.and_then(|alias| alias.aliasname.as_deref()).unwrap_or(old.name.as_str()).to_owned();
         let first = self.source.at(table.location)?;
         let last = self.source.name_end(first);
@@ -120,14 +120,14 @@ impl Rewriter<'_> {
         let (mut listed, keeps_names) = (item.aliases.iter().flatten(), self.mode == RenameMode::Aliases);
         for slot in &item.slots {
             match slot {
-                Slot::Column(name, origin) => {
+                ColumnSlot::Column(name, origin) => {
                     let (is_listed, new) = (listed.next().is_some(), self.new_column_name(*origin));
                     names.extend((new != Some("")).then(|| name.clone()));
                     if is_listed || (keeps_names && new.is_some()) {
                         needed = names.len();
                     }
                 }
-                Slot::End(relation) => {
+                ColumnSlot::End(relation) => {
                     for name in self.added_columns(*relation) {
                         let stem = &name[..name.floor_char_boundary(MAX_STEM_BYTES)];
                         let numbered = (1..usize::MAX).map(|number| format!("{stem}_{number}"));

@@ -9,7 +9,7 @@ use rupg_common::{Error, Result};
 use rupg_sql::nodes::{AlterTableType, ConstrType, DefElem, Node, ObjectType};
 
 use super::{
-    references::{Collector, Fingerprint, References, assigned, type_name},
+    references::{Fingerprint, ReferenceCollector, References, assigned, type_name},
     rewrite::{RenameMode, Rewriter, full_name, relation_oid, type_oid},
     sites::NameLocations,
     source::{Source, parse_tree},
@@ -73,7 +73,7 @@ impl AnalyzerCatalog {
         let (statement, session_snapshot) =
             (parse_tree(&format!("TABLE {}", qualified(schema, name)))?, SessionSnapshot::default());
         let query = rupg_analyze::analyze(&statement, &Runtime::naming(&session_snapshot, self), &Params::default())?;
-        Ok(query.perms.iter().map(|perm| (perm.relid, crate::analyze::privileges::through(perm))).collect())
+        Ok(query.perms.iter().map(|perm| (perm.relid, crate::analyze::privileges::checked_as(perm))).collect())
     }
 
     /// Returns a definition with the workarounds for the rupg library applied, and its user-defined casts written out.
@@ -349,7 +349,7 @@ impl Binder<'_> {
 
     fn references_in(&self, catalog: &Catalog, copy: u32) -> Result<References> {
         let runtime = Runtime::naming(self.session_snapshot, self.old);
-        let mut collector = Collector::new(&runtime, catalog);
+        let mut collector = ReferenceCollector::new(&runtime, catalog);
         let (expressions, from) = self.expressions(&runtime).unwrap_or_default();
         collector.expressions(expressions, &from)?;
         match &self.tree {

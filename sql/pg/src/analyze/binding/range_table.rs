@@ -8,7 +8,7 @@ use rupg_catalog::Catalog;
 pub(super) type Origin = (u32, i16);
 
 /// An entry in the column list of a FROM item: a column, or a marker for where a table's columns end.
-pub(super) enum Slot {
+pub(super) enum ColumnSlot {
     Column(String, Origin),
     /// Marks the end of the columns of the relation with this oid. ADD COLUMN inserts new columns at this point.
     End(u32),
@@ -32,7 +32,7 @@ pub(super) struct RangeItem {
     pub name: String,
     /// The column aliases, such as `a` and `b` in `t AS x (a, b)`. `None` if the FROM item has no alias at all.
     pub aliases: Option<Vec<String>>,
-    pub slots: Vec<Slot>,
+    pub slots: Vec<ColumnSlot>,
 }
 
 /// Returns the table, view or composite type whose row type has the oid `row_type`.
@@ -96,22 +96,22 @@ pub(super) fn add_join_names(query: &Query, expr: &Expr, names: &mut Vec<ColumnN
     }
 }
 
-pub(super) fn relation_slots(catalog: &Catalog, relation: &Relation) -> Vec<Slot> {
+pub(super) fn relation_slots(catalog: &Catalog, relation: &Relation) -> Vec<ColumnSlot> {
     let mut slots = Vec::new();
     for number in (1..i16::MAX).take(relation.columns.len()) {
         let [column, next] = [number, number + 1].map(|number| origin(catalog, relation, number));
-        slots.push(Slot::Column(own_name(relation, number).column, column));
+        slots.push(ColumnSlot::Column(own_name(relation, number).column, column));
         if usize::try_from(number) == Ok(relation.columns.len()) || next.0 != column.0 || next.1 <= column.1 {
-            slots.push(Slot::End(column.0));
+            slots.push(ColumnSlot::End(column.0));
         }
     }
     slots
 }
 
 /// Returns the column list of a join: the USING columns first, then the other columns of each side.
-pub(super) fn join_slots(catalog: &Catalog, query: &Query, join: &Join) -> Vec<Slot> {
+pub(super) fn join_slots(catalog: &Catalog, query: &Query, join: &Join) -> Vec<ColumnSlot> {
     let mut names = join.columns.iter().map(|(name, _)| name.clone());
-    let mut slots = Vec::from_iter(names.by_ref().take(join.using.len()).map(|name| Slot::Column(name, (0, 0))));
+    let mut slots = Vec::from_iter(names.by_ref().take(join.using.len()).map(|name| ColumnSlot::Column(name, (0, 0))));
     let (left, right): (Vec<usize>, Vec<usize>) = join.sources.iter().take(join.using.len()).copied().unzip();
     for (side, merged) in [(&join.left, left), (&join.right, right)] {
         let inner = match side {
@@ -120,10 +120,12 @@ pub(super) fn join_slots(catalog: &Catalog, query: &Query, join: &Join) -> Vec<S
         };
         let mut number = 0_usize;
         for slot in inner {
-            number += usize::from(matches!(slot, Slot::Column(..)));
+            number += usize::from(matches!(slot, ColumnSlot::Column(..)));
             match slot {
-                Slot::Column(..) if merged.contains(&number) => {}
-                Slot::Column(_, origin) => slots.push(Slot::Column(names.next().unwrap_or_default(), origin)),
+                ColumnSlot::Column(..) if merged.contains(&number) => {}
+                ColumnSlot::Column(_, origin) => {
+                    slots.push(ColumnSlot::Column(names.next().unwrap_or_default(), origin))
+                }
                 end => slots.push(end),
             }
         }

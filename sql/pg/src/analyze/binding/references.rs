@@ -102,7 +102,7 @@ pub(super) struct References {
 
 /// Collects the objects and literals that a statement references. To observe each literal as it is parsed, the
 /// collector also acts as the analyser's environment (`Env`).
-pub(super) struct Collector<'a> {
+pub(super) struct ReferenceCollector<'a> {
     runtime: &'a Runtime<'a>,
     catalog: &'a Catalog,
     literals: RefCell<Vec<Literal>>,
@@ -110,7 +110,7 @@ pub(super) struct Collector<'a> {
     found: References,
 }
 
-impl Env for Collector<'_> {
+impl Env for ReferenceCollector<'_> {
     fn search_path(&self) -> Vec<u32> {
         Env::search_path(self.runtime)
     }
@@ -171,9 +171,9 @@ pub(super) fn select_of(expressions: Vec<Node>, from: &str) -> Result<Node> {
     Ok(statement)
 }
 
-impl<'a> Collector<'a> {
+impl<'a> ReferenceCollector<'a> {
     pub(super) fn new(runtime: &'a Runtime<'a>, catalog: &'a Catalog) -> Self {
-        Collector {
+        ReferenceCollector {
             runtime,
             catalog,
             literals: RefCell::default(),

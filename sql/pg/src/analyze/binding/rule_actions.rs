@@ -212,7 +212,7 @@ impl BoundRules<'_> {
                     let message = format!("infinite recursion detected in rules for relation \"{name}\"");
                     return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
                 }
-                let action = self.joined(&stmt, action.clone(), definition.whereClause.as_ref())?;
+                let action = self.action_for_statement(&stmt, action.clone(), definition.whereClause.as_ref())?;
                 active.push((rule.relation, rule.event));
                 products.extend(self.expand(action, (origin, rule.relation), active)?);
                 active.pop();
@@ -254,7 +254,7 @@ impl BoundRules<'_> {
     }
 
     /// Returns an action as it runs for the `firing` statement, under its rule's `condition`.
-    fn joined(&self, firing: &Node, mut action: Node, condition: Option<&Node>) -> Result<Node> {
+    fn action_for_statement(&self, firing: &Node, mut action: Node, condition: Option<&Node>) -> Result<Node> {
         let (has_condition, has_from) = match firing {
             Node::UpdateStmt(update) => (update.whereClause.is_some(), !update.fromClause.is_empty()),
             Node::DeleteStmt(delete) => (delete.whereClause.is_some(), !delete.usingClause.is_empty()),

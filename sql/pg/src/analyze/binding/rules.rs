@@ -12,7 +12,7 @@ use rupg_common::Result;
 use rupg_pgcatalog::builtin::SessionType;
 use rupg_sql::nodes::{Node, RuleStmt};
 
-use super::{references::Collector, source::parse_tree};
+use super::{references::ReferenceCollector, source::parse_tree};
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
     catalog::aliases,
@@ -84,7 +84,9 @@ impl<'a> BoundRules<'a> {
         let (mut names, mut hidden) = (self.names.clone(), BTreeSet::new());
         loop {
             let query = analyse(&Runtime::naming(&self.session_snapshot, &names));
-            let strangers = query.as_ref().map_or_else(|_| Ok(self.namesakes()), |query| self.strangers(query))?;
+            let strangers = query
+                .as_ref()
+                .map_or_else(|_| Ok(self.routines_only_in_rules()), |query| self.misresolved_names(query))?;
             if strangers.is_subset(&hidden) {
                 return query;
             }
@@ -100,9 +102,9 @@ impl<'a> BoundRules<'a> {
 
     /// Finds the names in rule actions that `query` resolved to the wrong function or operator, such as an overload
     /// created after the rule. Returns the object ids of those functions and operators.
-    fn strangers(&self, query: &Query) -> Result<BTreeSet<u32>> {
+    fn misresolved_names(&self, query: &Query) -> Result<BTreeSet<u32>> {
         let runtime = Runtime::naming(&self.session_snapshot, &self.names);
-        let mut collector = Collector::new(&runtime, self.names.catalog());
+        let mut collector = ReferenceCollector::new(&runtime, self.names.catalog());
         collector.query(query, &[]);
         let (found, bound) = (collector.finish(), aliases::ids(&self.texts));
         let calls = found.functions.iter().filter_map(|(location, oid)| Some((*location, object_of(*oid)?)));
@@ -117,7 +119,7 @@ impl<'a> BoundRules<'a> {
 
     /// Returns the ids of the functions and operators whose names occur in the rules but not in the user's statement.
     /// These are the suspects when analysis fails, because one may be an overload created after the rule.
-    fn namesakes(&self) -> BTreeSet<u32> {
+    fn routines_only_in_rules(&self) -> BTreeSet<u32> {
         let (catalog, [rules, statement]) =
             (self.names.catalog(), [&*self.texts, self.statement].map(str::to_lowercase));
         // A statement can use a comparison or LIKE operator without spelling it, through keywords such as IN and LIKE.

@@ -147,7 +147,7 @@ impl NameLocations {
     }
 
     /// Records a statement's target table and a list of its assigned columns.
-    fn written(&mut self, table: Option<&RangeVar>, columns: &List) {
+    fn record_write_target(&mut self, table: Option<&RangeVar>, columns: &List) {
         self.relations.extend(table.cloned());
         self.assignments.extend(columns.iter().flatten().filter_map(|column| match column {
             Node::ResTarget(column) => Some((table?.clone(), column.location)),
@@ -173,11 +173,11 @@ impl NameLocations {
             Node::InsertStmt(insert) => {
                 self.with(insert.withClause.take());
                 insert.returningClause.iter().for_each(|clause| self.results(&clause.exprs));
-                self.written(insert.relation.as_deref(), &insert.cols);
+                self.record_write_target(insert.relation.as_deref(), &insert.cols);
                 let Some(conflict) = &mut insert.onConflictClause else { return };
-                self.written(insert.relation.as_deref(), &conflict.targetList);
+                self.record_write_target(insert.relation.as_deref(), &conflict.targetList);
                 let Some(arbiter) = &mut conflict.infer else { return };
-                self.written(insert.relation.as_deref(), &arbiter.indexElems);
+                self.record_write_target(insert.relation.as_deref(), &arbiter.indexElems);
                 let by_name = insert.relation.as_deref().filter(|_| arbiter.conname.is_some());
                 self.arbiters.extend(by_name.map(|table| (table.clone(), arbiter.location)));
                 self.nodes(arbiter.indexElems.iter_mut().chain([&mut arbiter.whereClause]));
@@ -185,7 +185,7 @@ impl NameLocations {
             Node::UpdateStmt(update) => {
                 self.with(update.withClause.take());
                 update.returningClause.iter().for_each(|clause| self.results(&clause.exprs));
-                self.written(update.relation.as_deref(), &update.targetList);
+                self.record_write_target(update.relation.as_deref(), &update.targetList);
             }
             Node::DeleteStmt(delete) => {
                 self.with(delete.withClause.take());
@@ -196,7 +196,7 @@ impl NameLocations {
                 self.with(merge.withClause.take());
                 for clause in merge.mergeWhenClauses.iter().flatten() {
                     if let Node::MergeWhenClause(clause) = clause {
-                        self.written(merge.relation.as_deref(), &clause.targetList);
+                        self.record_write_target(merge.relation.as_deref(), &clause.targetList);
                     }
                 }
             }

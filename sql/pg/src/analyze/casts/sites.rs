@@ -9,7 +9,7 @@ use rupg_types::oid;
 
 use crate::{
     analyze::binding::source::parse_tree,
-    compat::source::scope::{Scope, is_star, strings},
+    compat::source::scope::{NameScope, is_star, strings},
     parse::in_lists::children,
 };
 
@@ -69,7 +69,7 @@ pub(super) struct Site<'n> {
 ///
 /// The tree is changed where [`Placement::Outside`] applies.
 pub(super) fn each_site(tree: &mut Node, results: &[u32], env: &dyn Env, visit: &mut dyn FnMut(Site<'_>)) {
-    let mut walk = Walk { env, visit };
+    let mut walk = SiteCollector { env, visit };
     walk.node(tree);
     match tree {
         Node::List(items) => walk.assign_all(items.iter_mut().flatten(), results),
@@ -180,12 +180,12 @@ fn operator(name: &str, location: i32) -> Rule {
     Rule::Operator(Call { name: vec![name.to_owned()], location })
 }
 
-struct Walk<'a> {
+struct SiteCollector<'a> {
     env: &'a dyn Env,
     visit: &'a mut dyn FnMut(Site<'_>),
 }
 
-impl Walk<'_> {
+impl SiteCollector<'_> {
     fn site<'n>(&mut self, rule: Rule, operands: impl IntoIterator<Item = &'n mut Node>) {
         (self.visit)(Site { rule, operands: operands.into_iter().collect(), placement: Placement::InPlace });
     }
@@ -468,7 +468,7 @@ impl Walk<'_> {
         }
         let mut to = Self::inserted_types(&table, &mut insert.cols);
         let Some(Node::SelectStmt(select)) = &mut insert.selectStmt else { return };
-        let mut scope = Scope::new(self.env, &[]);
+        let mut scope = NameScope::new(self.env, &[]);
         for query in insert.withClause.iter().flat_map(|with| &with.ctes) {
             if let Some(Node::CommonTableExpr(query)) = query {
                 scope.queries.push(CommonTableExpr::clone(query));

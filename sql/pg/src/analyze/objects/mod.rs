@@ -267,7 +267,7 @@ fn check_confined(id: u32, before: &Catalog, after: &Catalog) -> Result<()> {
 }
 
 /// Reconstructs the kind, name and dependencies of object `id` from its catalog rows.
-fn seen(catalog: &Catalog, id: u32) -> Option<Object> {
+fn reconstruct_object(catalog: &Catalog, id: u32) -> Option<Object> {
     let room = oids::of_object(id);
     let schema = |oid: u32| match oid {
         2200 => "public".to_owned(),
@@ -398,7 +398,7 @@ impl AnalyzerCatalog {
         let parsed = statements.iter().map(|text| parse(text)).collect::<Result<Vec<_>>>()?;
         // The stored statements may create the object in one schema and then move it with SET SCHEMA. If the first
         // schema has since been dropped, recreate it temporarily so that the statements can run.
-        let former = qualifiers::former(statements)?.map(|named| named.into_iter().chain(path.iter().cloned()));
+        let former = qualifiers::former_schemas(statements)?.map(|named| named.into_iter().chain(path.iter().cloned()));
         let is_gone =
             |name: &String| name != "public" && name != "pg_catalog" && self.catalog().schema_by_name(name).is_none();
         let gone = BTreeSet::from_iter(former.into_iter().flatten().filter(is_gone));
@@ -547,7 +547,8 @@ impl AnalyzerCatalog {
                 .chain([&id])
                 .try_for_each(|rule| self.check_rule_returning(*rule, session_snapshot))?;
         }
-        let objects = defined.changed.clone().into_iter().chain([id]).filter_map(|id| seen(self.catalog(), id));
+        let objects =
+            defined.changed.clone().into_iter().chain([id]).filter_map(|id| reconstruct_object(self.catalog(), id));
         let mut schemas = objects.filter_map(|object| self.catalog().schema_by_name(&object.schema));
         match schemas.find(|schema| crate::catalog::aliases::object_of(schema.oid).is_some()) {
             Some(alias) => {
@@ -593,7 +594,7 @@ impl AnalyzerCatalog {
         if let Some(collation) = self.collation_object(id) {
             return Some(collation);
         }
-        self.class_or_family(id).or_else(|| seen(self.catalog(), id))
+        self.class_or_family(id).or_else(|| reconstruct_object(self.catalog(), id))
     }
 
     /// Returns the schema of the multirange type that belongs to the range type `id`.

@@ -97,7 +97,7 @@ pub fn with_renamed(text: &str, (old, new): (&str, &str), members: &BTreeSet<&st
 
 /// Returns the names of the schemas that an object may have been in before ALTER … SET SCHEMA, as found in its stored
 /// `statements`. Returns `None` if the object has never moved.
-pub(crate) fn former(statements: &[String]) -> Result<Option<BTreeSet<String>>> {
+pub(crate) fn former_schemas(statements: &[String]) -> Result<Option<BTreeSet<String>>> {
     let is_candidate = |text: &String| text.get(..5).is_some_and(|word| word.eq_ignore_ascii_case("alter"));
     if !statements.iter().any(is_candidate) {
         return Ok(None);

@@ -48,7 +48,7 @@ fn value_of(option: &DefElem) -> Option<String> {
     })
 }
 
-fn written(catalog: &Catalog, namespace: u32, name: &str) -> String {
+fn qualified_text(catalog: &Catalog, namespace: u32, name: &str) -> String {
     full_name(catalog, namespace, name).unwrap_or_else(|| qualified("pg_catalog", name))
 }
 
@@ -59,7 +59,7 @@ fn builtin_name(kind: Named, oid: u32) -> Option<String> {
 /// Returns the statements that create a configuration under the qualified `name`.
 fn configuration_statements(catalog: &Catalog, oid: u32, name: &str) -> Option<Vec<String>> {
     let dictionary = |oid: u32| match catalog.ts_dictionary(oid) {
-        Some(row) => Some(written(catalog, row.namespace, &row.name)),
+        Some(row) => Some(qualified_text(catalog, row.namespace, &row.name)),
         None => builtin_name(Named::Dictionary, oid),
     };
     let mut tokens = BTreeMap::<String, Vec<String>>::new();
@@ -78,7 +78,7 @@ fn configuration_statements(catalog: &Catalog, oid: u32, name: &str) -> Option<V
 /// Returns the statement that creates a dictionary under the qualified `name`.
 fn dictionary_statement(catalog: &Catalog, row: &TsDictionary, name: &str) -> Option<String> {
     let template = match catalog.ts_template(row.template) {
-        Some(template) => written(catalog, template.namespace, &template.name),
+        Some(template) => qualified_text(catalog, template.namespace, &template.name),
         None => builtin_name(Named::Template, row.template)?,
     };
     let options = row.options.as_ref().map_or_else(String::new, |options| format!(", {options}"));
@@ -93,7 +93,7 @@ pub(crate) fn statements(catalog: &Catalog, oid: u32, name: &str) -> Option<Vec<
     }
 }
 
-fn gone() -> Error {
+fn missing_object_error() -> Error {
     Error::internal("a text search object has gone")
 }
 
@@ -106,7 +106,7 @@ impl AnalyzerCatalog {
         name: Option<&Node>,
         session_snapshot: &SessionSnapshot,
     ) -> Result<u32> {
-        let Some(Node::List(parts)) = name else { return Err(gone()) };
+        let Some(Node::List(parts)) = name else { return Err(missing_object_error()) };
         let name = match name_of(parts) {
             (Some(schema), name) => qualified(&schema, &name),
             (None, name) => quoted(&name),
@@ -155,7 +155,7 @@ impl AnalyzerCatalog {
 
     /// Gives a configuration or dictionary another schema or another name. Fails with 42710 if that name is taken.
     fn move_text_search(&mut self, object: ObjRef, schema: Option<&str>, name: Option<&str>) -> Result<()> {
-        let old = object_of(object.oid).and_then(|id| self.object(id)).ok_or_else(gone)?;
+        let old = object_of(object.oid).and_then(|id| self.object(id)).ok_or_else(missing_object_error)?;
         if schema == Some(old.schema.as_str()) {
             return Ok(());
         }
@@ -169,13 +169,14 @@ impl AnalyzerCatalog {
                 return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
             }
         }
-        let statements = statements(self.catalog(), object.oid, &qualified(schema, name)).ok_or_else(gone)?;
+        let statements =
+            statements(self.catalog(), object.oid, &qualified(schema, name)).ok_or_else(missing_object_error)?;
         self.recreate(object, &statements)
     }
 
     /// Sets the options of a dictionary, and removes those that are given without a value.
     fn alter_dictionary(&mut self, oid: u32, changes: &List) -> Result<()> {
-        let row = self.catalog().ts_dictionary(oid).cloned().ok_or_else(gone)?;
+        let row = self.catalog().ts_dictionary(oid).cloned().ok_or_else(missing_object_error)?;
         let mut all = tsdict::deserialize(row.options.as_deref().unwrap_or_default())?;
         for (name, option) in options(changes) {
             all.retain(|(candidate, _)| candidate != name);
@@ -183,9 +184,9 @@ impl AnalyzerCatalog {
         }
         let assignments = all.iter().map(|(name, value)| format!("{} = '{}'", quoted(name), value.replace('\'', "''")));
         let options = Some(Vec::from_iter(assignments).join(", ")).filter(|text| !text.is_empty());
-        let name = written(self.catalog(), row.namespace, &row.name);
-        let statement =
-            dictionary_statement(self.catalog(), &TsDictionary { options, ..row }, &name).ok_or_else(gone)?;
+        let name = qualified_text(self.catalog(), row.namespace, &row.name);
+        let statement = dictionary_statement(self.catalog(), &TsDictionary { options, ..row }, &name)
+            .ok_or_else(missing_object_error)?;
         self.recreate(ObjRef::new(PG_TS_DICT, oid), &[statement])
     }
 
@@ -221,7 +222,7 @@ impl AnalyzerCatalog {
         let arguments =
             Vec::from_iter(arguments.iter().map(|(name, option)| (*name, value_of(option).unwrap_or_default())));
         let options = Some(unaccent::check_options(&arguments)?.to_owned());
-        let row = catalog.ts_dictionary(object.oid).cloned().ok_or_else(gone)?;
+        let row = catalog.ts_dictionary(object.oid).cloned().ok_or_else(missing_object_error)?;
         catalog.remove(&[Target { object, flags: 0, dependee: None }])?;
         catalog.set_next_oid(object.oid);
         catalog.create_ts_dictionary(TsDictionary { options, ..row })?;

@@ -11,7 +11,7 @@ use rupg_sql::nodes::{ColumnRef, Node};
 use rupg_types::oid;
 
 use crate::{
-    compat::source::scope::Scope,
+    compat::source::scope::NameScope,
     parse::tokens::{Edits, Tokens},
 };
 
@@ -23,7 +23,7 @@ pub(crate) fn functions(env: &dyn Env) -> impl Iterator<Item = &Function> {
 }
 
 /// Rewrites `row.name` to `name(row.*)` if the row has no such column and such a function exists. Returns whether it did.
-pub(crate) fn correct(reference: &ColumnRef, scope: &Scope<'_>, tokens: &Tokens<'_>, edits: &mut Edits) -> bool {
+pub(crate) fn correct(reference: &ColumnRef, scope: &NameScope<'_>, tokens: &Tokens<'_>, edits: &mut Edits) -> bool {
     let [.., Some(Node::String(row)), Some(Node::String(name))] = &reference.fields[..] else { return false };
     if !functions(scope.env).any(|function| function.name == **name) {
         return false;

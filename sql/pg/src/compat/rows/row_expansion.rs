@@ -13,7 +13,7 @@ use std::{collections::BTreeSet, ops::Range};
 use rupg_sql::nodes::{ColumnRef, List, Node};
 
 use crate::{
-    compat::source::scope::{Columns, Scope, is_star},
+    compat::source::scope::{Columns, NameScope, is_star},
     parse::{
         tokens::{Edits, Tokens},
         walk::each_node,
@@ -24,7 +24,7 @@ use crate::{
 type RowTokens = Vec<Vec<Range<usize>>>;
 
 /// Expands `variable.*` in a select list or in `ROW()`.
-pub(crate) fn expand_variable(star: &ColumnRef, scope: &Scope<'_>, tokens: &Tokens<'_>, edits: &mut Edits) {
+pub(crate) fn expand_variable(star: &ColumnRef, scope: &NameScope<'_>, tokens: &Tokens<'_>, edits: &mut Edits) {
     if let [Some(Node::String(name)), _] = &star.fields[..]
         && let Some(variable) = scope.variable(name).filter(|variable| !variable.is_expandable)
         && let Some(at) = tokens.at(star.location)
@@ -37,7 +37,7 @@ pub(crate) fn expand_variable(star: &ColumnRef, scope: &Scope<'_>, tokens: &Toke
 pub(crate) fn expand_values(
     rows: &mut [List],
     is_inserted: bool,
-    scope: &Scope<'_>,
+    scope: &NameScope<'_>,
     tokens: &Tokens<'_>,
     edits: &mut Edits,
 ) {

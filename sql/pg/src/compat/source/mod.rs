@@ -11,7 +11,7 @@ use rupg_analyze::{Env, figure_colname};
 use rupg_catalog::Function;
 use rupg_sql::nodes::{CommonTableExpr, List, Node, RangeVar, ResTarget, SelectStmt, WithClause};
 
-use self::scope::{RowVariable, Scope, is_star, strings};
+use self::scope::{NameScope, RowVariable, is_star, strings};
 use super::{
     any_array, function_alias,
     rows::{computed_fields, row_expansion, stored_in_lists},
@@ -46,7 +46,7 @@ impl ParsedStatement {
         let (mut node, env) = (self.node.clone(), env());
         if self.has_collate {
             let text = &self.text[..self.range.end];
-            let types = literal_types(&mut node, &Scope::new(&env, parameters));
+            let types = literal_types(&mut node, &NameScope::new(&env, parameters));
             let edits = crate::parse::collate::edits(text, &mut node, types);
             if let Some(text) = edits.apply(text) {
                 return Ok(parse(&text).map_err(|error| edits.locate(error))?.pop().map(|marked| (marked, edits)));
@@ -61,7 +61,7 @@ impl ParsedStatement {
         {
             return Ok(parse(&text).map_err(|error| edits.locate(error))?.pop().map(|rewritten| (rewritten, edits)));
         }
-        let edits = edits(text, node, Scope::new(&env, parameters));
+        let edits = edits(text, node, NameScope::new(&env, parameters));
         let Some(text) = edits.apply(text) else { return Ok(None) };
         let corrected = parse(&text).map_err(|error| edits.locate(error))?.pop();
         Ok(corrected.map(|corrected| (ParsedStatement { is_corrected: true, ..corrected }, edits)))
@@ -89,7 +89,7 @@ fn is_definition(statement: &Node) -> bool {
 }
 
 /// Finds the types of the literals and parameters with a COLLATE clause in the [`queries`] of a statement.
-fn literal_types(statement: &mut Node, scope: &Scope<'_>) -> crate::parse::collate::LiteralTypes {
+fn literal_types(statement: &mut Node, scope: &NameScope<'_>) -> crate::parse::collate::LiteralTypes {
     queries(statement).into_iter().flat_map(|query| super::collated_literals::types_in(query, scope)).collect()
 }
 
@@ -129,7 +129,7 @@ pub(crate) fn has_candidates(statement: &mut Node, env: &dyn Env) -> bool {
 
 /// Returns the edits to the SQL `text` that make the rupg library analyse it as PostgreSQL would. `statement` is the
 /// parse tree of one statement in `text`.
-pub(crate) fn edits(text: &str, mut statement: Node, mut scope: Scope<'_>) -> Edits {
+pub(crate) fn edits(text: &str, mut statement: Node, mut scope: NameScope<'_>) -> Edits {
     if let Node::RuleStmt(rule) = &statement
         && let Some(table) = &rule.relation
     {
@@ -160,7 +160,7 @@ pub(crate) fn edits(text: &str, mut statement: Node, mut scope: Scope<'_>) -> Ed
 
 /// Returns the edits that make the rupg library analyse all statements in `text` as PostgreSQL would. Syntax errors are
 /// ignored here, and reported when the text runs.
-pub(crate) fn script_edits(text: &str, scope: &Scope<'_>) -> Edits {
+pub(crate) fn script_edits(text: &str, scope: &NameScope<'_>) -> Edits {
     let mut all = newer_keywords::quotes(text);
     text_casts::mark(text, scope.env, &mut all);
     for statement in rupg_sql::parse(text).into_iter().flat_map(|(list, _)| list) {
@@ -177,7 +177,7 @@ pub(crate) fn script_edits(text: &str, scope: &Scope<'_>) -> Edits {
 /// Returns the body (`prosrc`) of an SQL function, edited to work around the rupg library's differences from
 /// PostgreSQL. Returns `None` if no edit is needed.
 pub(crate) fn sql_body(function: &Function, env: &dyn Env) -> Option<String> {
-    let mut scope = Scope::new(env, &function.argtypes);
+    let mut scope = NameScope::new(env, &function.argtypes);
     let is_input = |at: &usize| !matches!(function.argmodes.get(*at), Some(b'o' | b't'));
     for (at, of) in (0..function.argnames.len()).filter(is_input).zip(&function.argtypes) {
         scope.declare(&function.argnames[at], *of);
@@ -192,7 +192,7 @@ pub(crate) fn sql_body(function: &Function, env: &dyn Env) -> Option<String> {
 /// unusable afterwards.
 struct Walk<'a> {
     tokens: Tokens<'a>,
-    scope: Scope<'a>,
+    scope: NameScope<'a>,
     edits: Edits,
     /// The result of [`is_definition`] for the statement.
     is_definition: bool,

@@ -24,7 +24,7 @@ pub(crate) struct RowVariable {
 
 /// The names that are visible at one point of a statement. Inner query levels come last in each list.
 #[derive(Clone)]
-pub(crate) struct Scope<'a> {
+pub(crate) struct NameScope<'a> {
     pub env: &'a dyn Env,
     /// The types of `$1`, `$2` and so on, where they are known.
     pub parameters: &'a [u32],
@@ -99,10 +99,10 @@ fn renamed(columns: Columns, aliases: &[Option<Node>]) -> Columns {
     strings(aliases).map(|name| Some(name.to_owned())).chain(columns.into_iter().skip(replaced)).collect()
 }
 
-impl<'a> Scope<'a> {
+impl<'a> NameScope<'a> {
     /// Creates the outermost scope of a statement.
     pub(crate) fn new(env: &'a dyn Env, parameters: &'a [u32]) -> Self {
-        Scope { env, parameters, variables: Vec::new(), types: Vec::new(), items: Vec::new(), queries: Vec::new() }
+        NameScope { env, parameters, variables: Vec::new(), types: Vec::new(), items: Vec::new(), queries: Vec::new() }
     }
 
     /// Adds a function argument.
@@ -181,7 +181,7 @@ impl<'a> Scope<'a> {
 
     /// The result columns of a query.
     pub(crate) fn select_output(&self, select: &SelectStmt) -> Columns {
-        let mut inner = Scope { items: select.fromClause.iter().flatten().cloned().collect(), ..self.clone() };
+        let mut inner = NameScope { items: select.fromClause.iter().flatten().cloned().collect(), ..self.clone() };
         for query in select.withClause.iter().flat_map(|with| &with.ctes) {
             if let Some(Node::CommonTableExpr(query)) = query {
                 inner.queries.push(CommonTableExpr::clone(query));
@@ -232,7 +232,8 @@ impl<'a> Scope<'a> {
     fn table_columns(&self, table: &RangeVar) -> Option<Columns> {
         let names = Vec::from_iter(table.schemaname.as_deref().into_iter().chain(table.relname.as_deref()));
         if let Some(at) = self.queries.iter().rposition(|query| names.len() == 1 && query.ctename == table.relname) {
-            let (query, earlier) = (&self.queries[at], Scope { queries: self.queries[..at].to_vec(), ..self.clone() });
+            let (query, earlier) =
+                (&self.queries[at], NameScope { queries: self.queries[..at].to_vec(), ..self.clone() });
             return Some(renamed(earlier.output(query.ctequery.as_ref()?), &query.aliascolnames));
         }
         self.fields(match self.env.transition_table(names.last()?).filter(|_| names.len() == 1) {
@@ -323,7 +324,7 @@ impl<'a> Scope<'a> {
     }
 }
 
-impl Variables for Scope<'_> {
+impl Variables for NameScope<'_> {
     fn column(&self, names: &[&str], _: Option<usize>) -> rupg_common::Result<Option<Variable>> {
         let variable = self.types.iter().find(|entry| names.first() == Some(&entry.0.as_str())).map(|entry| entry.1);
         let field = |row: u32, name: &&str| {

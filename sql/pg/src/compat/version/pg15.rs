@@ -359,7 +359,7 @@ const PLACES: (i32, i32) = (-131_073, 16_383);
 /// Computes `round(numeric, places)` or `trunc` for more places than the rupg library supports.
 pub(crate) fn rescaled(arguments: &[Value], rounds: bool) -> Result<Option<Value>> {
     let [Value::Numeric(value), Value::Int4(places)] = arguments else { return Ok(None) };
-    let digits = shown(value).replace('.', "");
+    let digits = numeric_text(value).replace('.', "");
     let (true, Ok(number)) = (places.unsigned_abs() > THEIR_PLACES.unsigned_abs(), digits.parse::<BigInt>()) else {
         return Ok(None);
     };
@@ -377,7 +377,7 @@ pub(crate) fn rescaled(arguments: &[Value], rounds: bool) -> Result<Option<Value
 }
 
 /// Returns the text of a numeric.
-pub(crate) fn shown(value: &Numeric) -> String {
+pub(crate) fn numeric_text(value: &Numeric) -> String {
     let mut out = Vec::new();
     numeric_out(value, &mut out);
     String::from_utf8(out).unwrap_or_default()
@@ -405,8 +405,8 @@ const GUARD_PLACES: u16 = 8;
 pub(crate) fn power(arguments: &[Value]) -> Result<Option<Value>> {
     let [Value::Numeric(base), Value::Numeric(exponent)] = arguments else { return Ok(None) };
     let whole = exponent.trunc(0).map_err(rupg_func::type_error)?;
-    let exponent = shown(&whole).parse::<i32>().ok().filter(|_| whole.compare(exponent).is_eq());
-    let digits = shown(base).replace('.', "");
+    let exponent = numeric_text(&whole).parse::<i32>().ok().filter(|_| whole.compare(exponent).is_eq());
+    let digits = numeric_text(base).replace('.', "");
     let (Some(exponent), Ok(number)) = (exponent, digits.parse::<BigInt>()) else { return Ok(None) };
     let times = exponent.unsigned_abs();
     if number.is_zero() && exponent < 0 {

@@ -95,18 +95,18 @@ fn array_of<T>(array: Array<T>, read: impl Fn(T) -> Result<Value>) -> Result<Val
 /// Decodes the binary format of an extension-defined type or its array type. `None` for any other type.
 pub(crate) fn receive(type_oid: u32, type_mod: i32, bytes: &[u8]) -> Option<Result<Value>> {
     let (_, base) = within(type_oid)?;
-    let one = |bytes: &[u8]| whole(bytes, |bytes| (base.receive)(bytes).map(Value::Text));
+    let one = |bytes: &[u8]| decode_exactly(bytes, |bytes| (base.receive)(bytes).map(Value::Text));
     let value = match element(type_oid) {
         None => one(bytes),
-        Some(element) => {
-            whole(bytes, |bytes| array_of(rupg_types::array_recv(bytes, element, |item| Ok(item.rest()))?, one))
-        }
+        Some(element) => decode_exactly(bytes, |bytes| {
+            array_of(rupg_types::array_recv(bytes, element, |item| Ok(item.rest()))?, one)
+        }),
     };
     Some(value.and_then(|value| fit(type_oid, value, type_mod)))
 }
 
 /// Decodes one value from `bytes` with `read`. Fails with 22P03 if any bytes are left over.
-fn whole(bytes: &[u8], read: impl FnOnce(&mut Recv<'_>) -> Result<Value>) -> Result<Value> {
+fn decode_exactly(bytes: &[u8], read: impl FnOnce(&mut Recv<'_>) -> Result<Value>) -> Result<Value> {
     let mut bytes = Recv::new(bytes);
     let value = read(&mut bytes)?;
     match bytes.remaining() {

@@ -36,7 +36,7 @@ pub(super) fn query(query: &mut Query, catalog: &Catalog) -> Result<()> {
     members.chain(with).try_for_each(|inner| self::query(inner, catalog))?;
     query.write.iter_mut().flat_map(clauses_mut).try_for_each(|part| self::query(part, catalog))?;
     query.exprs_mut().into_iter().try_for_each(|expr| expression(expr, catalog))?;
-    let pass = Pass { catalog };
+    let pass = LoweringPass { catalog };
     pass.orders(query)?;
     pass.set_operation(query)
 }
@@ -98,12 +98,12 @@ pub(super) fn expression(expr: &mut Expr, catalog: &Catalog) -> Result<()> {
         }
     });
     done?;
-    let pass = Pass { catalog };
+    let pass = LoweringPass { catalog };
     cast(expr, &pass)?;
     pass.comparison(expr)
 }
 
-fn cast(expr: &mut Expr, pass: &Pass<'_>) -> Result<()> {
+fn cast(expr: &mut Expr, pass: &LoweringPass<'_>) -> Result<()> {
     let (to, type_mod) = (expr.ty, expr.typmod);
     let is_string = |type_oid: u32| {
         type_oid == oid::UNKNOWN || (types::category(type_oid) == types::STRING && !is_distinct(type_oid))
@@ -164,11 +164,11 @@ fn items(query: &mut Query) -> impl Iterator<Item = &mut SortGroup> {
     query.group.iter_mut().chain(&mut query.sort).chain(&mut query.distinct).chain(windows)
 }
 
-struct Pass<'a> {
+struct LoweringPass<'a> {
     catalog: &'a Catalog,
 }
 
-impl Pass<'_> {
+impl LoweringPass<'_> {
     /// Returns true if values of the type may contain values of an extension-defined type.
     fn contains(&self, type_oid: u32) -> bool {
         if type_oid < FIRST_NORMAL_OID {

@@ -45,14 +45,14 @@ pub(crate) fn mark_casts(node: &mut Node) {
 ///
 /// `declared` holds the parameter types given by the client. If it is `None`, all parameters count as explicitly typed.
 pub(super) fn query(query: &mut Query, declared: Option<&[u32]>) {
-    Pass { declared, ..Pass::default() }.query(query);
+    RetypePass { declared, ..RetypePass::default() }.query(query);
     visit_mut(query, &mut |query| query.exprs_mut().into_iter().for_each(remove_marks));
 }
 
 /// Corrects the parts of a standalone expression that the analyser typed as `text` but PostgreSQL would type as
 /// `citext`.
 pub(crate) fn expression(expr: &mut Expr) {
-    Pass::default().expr(expr);
+    RetypePass::default().expr(expr);
     remove_marks(expr);
 }
 
@@ -130,7 +130,7 @@ fn unmark_all(exprs: &mut [Expr]) {
 }
 
 #[derive(Default)]
-struct Pass<'a> {
+struct RetypePass<'a> {
     declared: Option<&'a [u32]>,
     /// The column types in scope, indexed by query level (innermost last), relation and column.
     levels: Vec<Vec<Vec<u32>>>,
@@ -141,7 +141,7 @@ struct Pass<'a> {
     operand: Option<u32>,
 }
 
-impl Pass<'_> {
+impl RetypePass<'_> {
     fn query(&mut self, query: &mut Query) {
         self.levels.push(Vec::new());
         for relation in &mut query.relations {

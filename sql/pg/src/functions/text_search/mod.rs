@@ -18,7 +18,7 @@ use rupg_types::{
 };
 
 use crate::{
-    compat::text_search::{self, Input},
+    compat::text_search::{self, TextSearchInput},
     extensions::unaccent,
 };
 
@@ -34,7 +34,8 @@ const SIMPLE: u32 = 3748;
 
 /// Runs a function for which [`text_search::input_of`] returns a value, with any configuration or dictionary.
 pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (catalog, is_headline) = (call.session.catalog(), text_search::input_of(function) == Some(Input::Headline));
+    let (catalog, is_headline) =
+        (call.session.catalog(), text_search::input_of(function) == Some(TextSearchInput::Headline));
     let has_filters = catalog.is_some_and(|catalog| catalog.ts_dictionaries().any(unaccent::is_dictionary));
     let Some(row) = builtin::proc_by_oid(function).filter(|_| has_filters || is_headline) else {
         return text_search::call(function, call, arguments);

@@ -113,7 +113,9 @@ impl Focus<'_> {
         let mut found = Vec::new();
         for node in from {
             interrupt::reserve(0)?;
-            found.extend(self.filter(along(self.tree, *axis, *node).into_iter().filter(passes).collect(), predicates)?);
+            found.extend(
+                self.filter(axis_nodes(self.tree, *axis, *node).into_iter().filter(passes).collect(), predicates)?,
+            );
             // Axes overlap, so remove the duplicates before they outgrow the document.
             if found.len() > 2 * self.tree.nodes.len() {
                 found = in_document_order(found);
@@ -130,7 +132,7 @@ fn in_document_order(mut nodes: Vec<usize>) -> Vec<usize> {
 }
 
 /// Returns the nodes on an axis, nearest to `node` first.
-fn along(tree: &Tree, axis: Axis, node: usize) -> Vec<usize> {
+fn axis_nodes(tree: &Tree, axis: Axis, node: usize) -> Vec<usize> {
     let is_content = |at: &usize| tree.nodes[*at].kind != Kind::Attribute;
     let (parent, end) = (tree.nodes[node].parent, tree.nodes[node].end);
     let siblings =

@@ -23,7 +23,7 @@ use rupg_types::{Value, oid};
 use super::{FunctionCall, types::RowShape};
 use crate::{
     analyze::compat::utility_parameters::reference,
-    compat::source::scope::{Scope, is_star},
+    compat::source::scope::{NameScope, is_star},
     functions::trigger_functions::SystemColumns,
     parse::{
         collate::MARKER,
@@ -64,7 +64,7 @@ pub(super) struct VariableBinding {
 impl VariableBinding {
     /// Returns whether the rewritten statement suits the current types of the variables.
     #[inline]
-    pub(super) fn fits(&self, call: &FunctionCall<'_, '_>) -> bool {
+    pub(super) fn matches_variable_types(&self, call: &FunctionCall<'_, '_>) -> bool {
         self.shapes.iter().all(|(id, shape)| call.shapes[*id] == *shape)
             && self.cursor.as_ref().is_none_or(|(id, name)| call.values[*id] == *name)
     }
@@ -276,7 +276,7 @@ impl NameReferences {
 
     /// Returns a superset of the column names that the statement can see; `None` if some are unknown before analysis.
     fn columns(&self, env: &dyn Env) -> Option<BTreeSet<String>> {
-        let (tables, mut with_queries) = (Scope::new(env, &[]), Scope::new(env, &[]));
+        let (tables, mut with_queries) = (NameScope::new(env, &[]), NameScope::new(env, &[]));
         with_queries.queries.clone_from(&self.with_queries);
         let mut names = BTreeSet::new();
         for relation in &self.relations {

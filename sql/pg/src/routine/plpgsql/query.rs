@@ -424,8 +424,9 @@ impl FunctionCall<'_, '_> {
     /// Returns the analysed form of an SQL text for the current catalog and variables; `None` for a utility statement.
     #[inline]
     pub(super) fn bound(&self, sql: &Sql) -> Result<Option<Rc<BoundQuery>>> {
-        let is_current =
-            |query: &&Rc<BoundQuery>| query.checked.get() == self.frame.generation() && query.binding.fits(self);
+        let is_current = |query: &&Rc<BoundQuery>| {
+            query.checked.get() == self.frame.generation() && query.binding.matches_variable_types(self)
+        };
         let last = self.function.queries[sql.id].borrow().first().filter(is_current).cloned();
         if last.is_some() { Ok(last) } else { self.revalidated(sql) }
     }
@@ -436,7 +437,9 @@ impl FunctionCall<'_, '_> {
         frame.refresh()?;
         let (mut forms, mut found) = (slot.borrow().clone(), None);
         for (at, form) in forms.iter().enumerate() {
-            if form.binding.fits(self) && (form.checked.get() == frame.generation() || form.is_valid(frame)?) {
+            if form.binding.matches_variable_types(self)
+                && (form.checked.get() == frame.generation() || form.is_valid(frame)?)
+            {
                 found = Some(at);
                 break;
             }

@@ -29,7 +29,7 @@ const MAX_KEPT_BYTES: usize = 4 << 20;
 /// The values that a call has returned.
 #[derive(Default)]
 pub(in crate::routine) struct ResultSet {
-    kept: VecDeque<Value>,
+    buffered: VecDeque<Value>,
     bytes: usize,
     /// The values behind `kept`. `None` without a session, and for a function that returns no set.
     rest: Option<Box<dyn ValueStore>>,
@@ -48,12 +48,12 @@ impl ResultSet {
             Some(_) => self.bytes += size_of::<Value>() + value_bytes(&value),
             None => {}
         }
-        self.kept.push_back(value);
+        self.buffered.push_back(value);
         Ok(())
     }
 
     fn pop(&mut self) -> Result<Option<Value>> {
-        match (self.kept.pop_front(), &mut self.rest) {
+        match (self.buffered.pop_front(), &mut self.rest) {
             (None, Some(rest)) => rest.pop(),
             (value, _) => Ok(value),
         }
@@ -62,15 +62,15 @@ impl ResultSet {
     pub(in crate::routine) fn into_values(mut self) -> Result<Vec<Value>> {
         match self.rest {
             Some(_) => std::iter::from_fn(|| self.pop().transpose()).collect(),
-            None => Ok(self.kept.into()),
+            None => Ok(self.buffered.into()),
         }
     }
 }
 
 impl ValueStream for ResultSet {
     fn next(&mut self, most: usize, _: &Runtime<'_>) -> Result<Vec<Value>> {
-        if self.kept.len() >= most {
-            return Ok(self.kept.drain(..most).collect());
+        if self.buffered.len() >= most {
+            return Ok(self.buffered.drain(..most).collect());
         }
         std::iter::from_fn(|| self.pop().transpose()).take(most).collect()
     }

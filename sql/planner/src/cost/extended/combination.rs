@@ -29,7 +29,7 @@ struct KeyDependency {
 }
 
 /// Returns the probability that one of two independent events occurs.
-fn either(first: f64, second: f64) -> f64 {
+fn probability_of_either(first: f64, second: f64) -> f64 {
     first + second - first * second
 }
 
@@ -76,7 +76,7 @@ impl<'a> Model<'a> {
         // For each key with inequalities: the shares that its tightest lower and upper bounds let pass.
         let mut ranges = BTreeMap::<usize, [Option<f64>; 2]>::new();
         for clause in rest {
-            let selectivity = self.one(clause, combines);
+            let selectivity = self.clause_selectivity(clause, combines);
             match clause {
                 Clause::Compare(key, test)
                     if test.values.len() == 1 && test.strategy.is_lower_bound() != test.strategy.is_upper_bound() =>
@@ -98,7 +98,7 @@ impl<'a> Model<'a> {
         self.table.key_model(key).map_or(0.0, |model| model.distribution.null_share)
     }
 
-    fn one(&self, clause: &Clause, combines: bool) -> f64 {
+    fn clause_selectivity(&self, clause: &Clause, combines: bool) -> f64 {
         let model = |key: &usize| self.table.key_model(*key);
         match clause {
             Clause::Compare(key, test) => model(key).map_or(1.0, |key_model| key_model.selectivity(test)),
@@ -120,18 +120,18 @@ impl<'a> Model<'a> {
             // Each arm adds its own rows, less those that it shares with the earlier arms.
             let (mut independent, mut union) = (0.0, 0.0_f64);
             for (at, arm) in covered.iter().enumerate() {
-                let simple = self.one(arm, false);
+                let simple = self.clause_selectivity(arm, false);
                 let passes = |combination: &Combination| member.matches(arm, combination);
                 let arm_selectivity = if arm.keys().len() > 1 { member.corrected(simple, passes) } else { simple };
                 let is_shared = |combination: &Combination| {
                     passes(combination) && covered[..at].iter().any(|earlier| member.matches(earlier, combination))
                 };
                 union = (union + arm_selectivity - member.corrected(independent * simple, is_shared)).clamp(0.0, 1.0);
-                independent = either(independent, simple);
+                independent = probability_of_either(independent, simple);
             }
-            share = either(share, union);
+            share = probability_of_either(share, union);
         }
-        arms.into_iter().fold(share, |share, arm| either(share, self.one(arm, combines)))
+        arms.into_iter().fold(share, |share, arm| probability_of_either(share, self.clause_selectivity(arm, combines)))
     }
 
     /// Finds the list of common combinations that covers the most keys of `clauses`, at least two. Removes and returns

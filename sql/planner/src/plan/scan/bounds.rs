@@ -24,7 +24,7 @@ use table::{
     read::bounds::prefix_end,
 };
 
-use super::key_type::{KeyType, Placement};
+use super::key_type::{KeyPlacement, KeyType};
 use crate::predicate::PatternKind;
 
 /// The maximum number of value combinations from IN lists on several index columns. Each combination is one key range.
@@ -117,7 +117,8 @@ impl KeyValues {
         let mut keys = Keys::new();
         let mut add = |value: Value| -> SqlResult<()> {
             let mut key = concatenate(prefix, &[]);
-            if !value.is_null() && matches!(column.encode(value, &mut key)?, Placement::Exact | Placement::Shared) {
+            if !value.is_null() && matches!(column.encode(value, &mut key)?, KeyPlacement::Exact | KeyPlacement::Shared)
+            {
                 keys.push(key);
             }
             Ok(())
@@ -188,7 +189,7 @@ impl KeyBound {
                 let mut suffix = BytesMut::new();
                 columns[0].encode(Value::Text(kind.prefix(&pattern)), &mut suffix)?;
                 suffix.truncate(suffix.len().saturating_sub(TERMINATOR_BYTES));
-                cuts.extend(around(&suffix));
+                cuts.extend(boundaries_around(&suffix));
                 Ok(true)
             }
             KeyBound::NotNull => Ok(true),
@@ -218,8 +219,9 @@ fn label_cuts(
     environment: &mut dyn Environment,
 ) -> SqlResult<Vec<SpanBoundaries>> {
     let (column, labels) = (&columns[0], label_keys(&columns[0])?);
-    let mut labels =
-        Vec::from_iter(labels.iter().map(|(position, key)| (*position, SpanBoundaries::from_iter(around(key)))));
+    let mut labels = Vec::from_iter(
+        labels.iter().map(|(position, key)| (*position, SpanBoundaries::from_iter(boundaries_around(key)))),
+    );
     for bound in bounds {
         let KeyBound::Compare(strategy, values) = bound else { continue };
         let values: SmallVec<[Value; 2]> =
@@ -236,12 +238,15 @@ fn label_cuts(
     if bounds.is_empty() && column.encoding.nullable {
         let mut null = BytesMut::new();
         key::encode(&Datum::Null, column.encoding, &mut null);
-        all.insert(if column.encoding.nulls_first { 0 } else { all.len() }, SpanBoundaries::from_iter(around(&null)));
+        all.insert(
+            if column.encoding.nulls_first { 0 } else { all.len() },
+            SpanBoundaries::from_iter(boundaries_around(&null)),
+        );
     }
     Ok(all)
 }
 
-fn around(suffix: &[u8]) -> [SpanBoundary; 2] {
+fn boundaries_around(suffix: &[u8]) -> [SpanBoundary; 2] {
     [true, false].map(|is_start| SpanBoundary { is_start, is_inclusive: true, suffix: suffix.into() })
 }
 
@@ -256,10 +261,10 @@ fn compare(
     for (value, column) in values.into_iter().zip(columns) {
         let placement = if value.is_null() { None } else { Some(column.encode(value, &mut suffix)?) };
         is_inclusive = match placement {
-            Some(Placement::Exact) => continue,
-            Some(Placement::Shared) => true,
-            Some(Placement::Above) => !is_lower,
-            Some(Placement::BelowAll) => is_lower,
+            Some(KeyPlacement::Exact) => continue,
+            Some(KeyPlacement::Shared) => true,
+            Some(KeyPlacement::Above) => !is_lower,
+            Some(KeyPlacement::BelowAll) => is_lower,
             None => false,
         };
         break;
@@ -359,7 +364,7 @@ impl IndexBounds {
         }
         if is_complete && !self.range.is_empty() {
             if columns[0].encoding.nullable {
-                cuts.extend(around(&columns[0].encoding.values_behind(&[])));
+                cuts.extend(boundaries_around(&columns[0].encoding.values_behind(&[])));
             }
             for bound in &self.range {
                 if !bound.cut(columns, environment, &mut cuts)? {

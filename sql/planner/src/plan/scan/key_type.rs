@@ -33,7 +33,7 @@ pub struct KeyType {
 
 /// How a search value relates to the index key that `encode` has written for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Placement {
+pub(super) enum KeyPlacement {
     /// The key represents exactly this value.
     Exact,
     /// The key represents this value and others too, because the index keeps only a prefix of long texts.
@@ -113,8 +113,8 @@ impl KeyType {
 
     /// Appends the key of a non-NULL value of [`KeyType::class`] to `out`. For a collated column, the value may also be
     /// the key that its collator has computed.
-    pub(super) fn encode(&self, value: Value, out: &mut BytesMut) -> SqlResult<Placement> {
-        let Some((value, mut placement)) = self.fit(value) else { return Ok(Placement::BelowAll) };
+    pub(super) fn encode(&self, value: Value, out: &mut BytesMut) -> SqlResult<KeyPlacement> {
+        let Some((value, mut placement)) = self.fit(value) else { return Ok(KeyPlacement::BelowAll) };
         let datum = match value {
             Value::Bytea(key) if self.encoding.collator.is_some() => Datum::Bytea(key.into()),
             value if self.is_sort_key() => {
@@ -131,7 +131,7 @@ impl KeyType {
                     self.kept_characters.and_then(|kept_characters| text.char_indices().nth(kept_characters - 1))
                 {
                     text.truncate(at + last.len_utf8());
-                    placement = Placement::Shared;
+                    placement = KeyPlacement::Shared;
                 }
                 Datum::text(text)
             }
@@ -142,9 +142,9 @@ impl KeyType {
     }
 
     /// Rounds `value` down to the column's type; `None` if it is less than all values of that type.
-    fn fit(&self, value: Value) -> Option<(Value, Placement)> {
+    fn fit(&self, value: Value) -> Option<(Value, KeyPlacement)> {
         const LAST_TIMESTAMP: i64 = i64::MAX - 1 - values::EPOCH_US;
-        let exact_if = |is_exact| if is_exact { Placement::Exact } else { Placement::Above };
+        let exact_if = |is_exact| if is_exact { KeyPlacement::Exact } else { KeyPlacement::Above };
         Some(match (self.base.pg_type, value) {
             (PgType::Int2, value) => {
                 let (number, most) = (value.as_i64()?, i64::from(i16::MAX));
@@ -154,8 +154,8 @@ impl KeyType {
                 let (number, most) = (value.as_i64()?, i64::from(i32::MAX));
                 (Value::Int4(number.min(most).try_into().ok()?), exact_if(number <= most))
             }
-            (PgType::Int8, value) => (Value::Int8(value.as_i64()?), Placement::Exact),
-            (PgType::Float8, Value::Float4(number)) => (Value::Float8(number.into()), Placement::Exact),
+            (PgType::Int8, value) => (Value::Int8(value.as_i64()?), KeyPlacement::Exact),
+            (PgType::Float8, Value::Float4(number)) => (Value::Float8(number.into()), KeyPlacement::Exact),
             (PgType::Float4, Value::Float8(number)) => {
                 let nearest = number as f32;
                 let floor = if f64::from(nearest) > number { nearest.next_down() } else { nearest };
@@ -169,9 +169,9 @@ impl KeyType {
             (_, Value::Timestamp(time) | Value::TimestampTz(time))
                 if time > LAST_TIMESTAMP && time != i64::MAX && !self.column_type.is_opaque() =>
             {
-                (Value::Timestamp(LAST_TIMESTAMP), Placement::Above)
+                (Value::Timestamp(LAST_TIMESTAMP), KeyPlacement::Above)
             }
-            (_, value) => (value, Placement::Exact),
+            (_, value) => (value, KeyPlacement::Exact),
         })
     }
 }

@@ -75,7 +75,7 @@ enum Comparison {
 #[derive(Debug)]
 struct ComparedKey {
     comparison: Comparison,
-    of: ColumnType,
+    column_type: ColumnType,
     /// An encoding that gives the same bytes exactly for equal values.
     encoding: KeyColumn,
 }
@@ -135,16 +135,20 @@ impl ComparedKey {
                 format!("an exclusion constraint on type {} with a nondeterministic collation", of.sql_name());
             return Err(SqlError::unsupported(description));
         }
-        Ok(ComparedKey { comparison, of, encoding: KeyColumn { collator, ..KeyColumn::primary(of.key_type()) } })
+        Ok(ComparedKey {
+            comparison,
+            column_type: of,
+            encoding: KeyColumn { collator, ..KeyColumn::primary(of.key_type()) },
+        })
     }
 
     fn has_extents(&self) -> bool {
-        matches!(self.comparison, Comparison::Other { .. }) && extents::has(self.of.pg_type.oid())
+        matches!(self.comparison, Comparison::Other { .. }) && extents::has(self.column_type.pg_type.oid())
     }
 
     /// Returns the extents of a value, such that those of two values intersect if the operator is true for them.
     fn extents(&self, value: &Datum) -> SqlResult<Vec<Extent>> {
-        let value_extents = extents::of(self.of.pg_type.oid(), &values::value(value, self.of)?);
+        let value_extents = extents::of(self.column_type.pg_type.oid(), &values::value(value, self.column_type)?);
         Ok(match self.comparison {
             Comparison::Other { is_adjacency: true, .. } => extents::borders(&value_extents),
             _ => value_extents,
@@ -274,7 +278,7 @@ impl IndexCodec {
     /// Returns whether all operators of the exclusion constraint are true for the keys of two rows.
     pub fn conflicts(&self, one: &ExclusionKey, other: &ExclusionKey) -> SqlResult<bool> {
         let (_, comparisons) = self.comparisons()?;
-        for (at, ComparedKey { comparison, of, .. }) in comparisons.keys.iter().enumerate() {
+        for (at, ComparedKey { comparison, column_type: of, .. }) in comparisons.keys.iter().enumerate() {
             let holds = match comparison {
                 Comparison::Equal => one.group == other.group,
                 Comparison::NotEqual => comparisons.digest_at(one, at) != comparisons.digest_at(other, at),

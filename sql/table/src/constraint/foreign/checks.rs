@@ -14,7 +14,7 @@ use super::{at, encodings_of, name_of, needs_parent, parent_values, removed_keys
 use crate::{
     codec::TableCodec,
     constraint::{ConstraintEnforcer, Event, EventKind},
-    write::target::shown,
+    write::target::format_truncated,
 };
 
 impl ConstraintEnforcer<'_> {
@@ -131,8 +131,9 @@ fn violation(child: &TableDescriptor, key: &ForeignKeyDescriptor, message: Strin
         .with_constraint(&key.name)
 }
 
-fn listed(table: &TableDescriptor, columns: &[usize], values: &[Datum]) -> String {
-    let values: Vec<String> = columns.iter().zip(values).map(|(at, v)| shown(v, &table.columns[*at])).collect();
+fn format_key(table: &TableDescriptor, columns: &[usize], values: &[Datum]) -> String {
+    let values: Vec<String> =
+        columns.iter().zip(values).map(|(at, v)| format_truncated(v, &table.columns[*at])).collect();
     format!("Key ({})=({})", names(table, columns), values.join(", "))
 }
 
@@ -147,7 +148,7 @@ pub fn orphan(
         format!("insert or update on table \"{}\" violates foreign key constraint \"{}\"", child.name, key.name);
     let detail = match values.iter().any(Datum::is_null) {
         true => "MATCH FULL does not allow mixing of null and nonnull key values.".to_owned(),
-        false => format!("{} is not present in table \"{}\".", listed(child, &key.columns, values), parent.name),
+        false => format!("{} is not present in table \"{}\".", format_key(child, &key.columns, values), parent.name),
     };
     violation(child, key, message, detail)
 }
@@ -164,6 +165,6 @@ pub fn referenced(
         parent.name, key.name, child.name
     );
     let detail =
-        format!("{} is still referenced from table \"{}\".", listed(parent, &key.referenced, values), child.name);
+        format!("{} is still referenced from table \"{}\".", format_key(parent, &key.referenced, values), child.name);
     violation(child, key, message, detail)
 }
