@@ -88,7 +88,8 @@ impl KvRpc {
     /// result. A traced statement gets `None`, so that its reads are calls with spans.
     fn cached<T>(
         &self,
-        (read, key): (CachedRead, &Bytes),
+        read: CachedRead,
+        key: &Bytes,
         read_cache: impl FnOnce() -> Option<T>,
         bytes: impl FnOnce(&T) -> usize,
     ) -> Option<T> {
@@ -170,10 +171,10 @@ impl Rpc for KvRpc {
     }
     fn get_cached(&self, read: CachedRead, keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
         let bytes = |values: &Vec<Option<Bytes>>| values.iter().flatten().map(Bytes::len).sum();
-        self.cached((read, keys.first()?), || self.service.get_cached(read, keys), bytes)
+        self.cached(read, keys.first()?, || self.service.get_cached(read, keys), bytes)
     }
     fn scan_cached(&self, read: CachedRead, span: &KeyRange, limit: usize, reverse: bool) -> Option<CachedPage> {
         let bytes = |(rows, _): &CachedPage| rows.buffer().len();
-        self.cached((read, &span.start), || self.service.scan_cached(read, span, limit, reverse), bytes)
+        self.cached(read, &span.start, || self.service.scan_cached(read, span, limit, reverse), bytes)
     }
 }

@@ -337,7 +337,7 @@ impl Node {
         };
         let load = Arc::new(LoadMeter::default());
         let role = Arc::new(PdRole::new(origin, store.clone(), load.clone(), clock.clone()));
-        pd.set_local((sender.store, sender.boot_id), role.clone());
+        pd.set_local(sender.store, sender.boot_id, role.clone());
         let regions = Arc::new(store.clone());
         let service = kv::Service::new(regions, Arc::new(pd.clone()), clock.clone(), spawn.clone(), scan.clone())
             .with_caches(self.config.caches)
@@ -368,7 +368,7 @@ impl Node {
         let eventual = EventualWriter::open(engine.clone(), store.clone(), spaces.clone(), clock.clone());
         let eventual = eventual.map_err(BootError::Engine)?;
         let serving = (kv_rpc.service.clone(), client.clone());
-        let old_versions = OldVersions::new((store.clone(), engine), serving, clock, self.config.client.plant);
+        let old_versions = OldVersions::new(store.clone(), engine, serving, clock, self.config.client.plant);
         let public_kv = PublicKv { spaces, eventual: Arc::new(eventual) };
         let (sizes, verified, old_versions) = (Arc::default(), Arc::default(), Arc::new(old_versions));
         Ok(RunningNode {

@@ -65,7 +65,7 @@ impl<'a> Graph<'a> {
         graph
     }
 
-    fn add(&mut self, from: u32, to: u32, kind: DependencyKind, (key, value): (u64, u64)) {
+    fn add(&mut self, from: u32, to: u32, kind: DependencyKind, key: u64, value: u64) {
         if from != to {
             self.edges[from as usize].push(Edge { to, why: kind, key, value });
         }
@@ -79,13 +79,13 @@ impl<'a> Graph<'a> {
             for &value in list {
                 let this = writer(value);
                 if let (Some(before), Some(this)) = (before, this) {
-                    self.add(before, this, DependencyKind::WriteWrite, (key, value));
+                    self.add(before, this, DependencyKind::WriteWrite, key, value);
                 }
                 before = this;
             }
             for &value in versions.unread_appends(key) {
                 if let (Some(before), Some(this)) = (before, writer(value)) {
-                    self.add(before, this, DependencyKind::WriteWrite, (key, value));
+                    self.add(before, this, DependencyKind::WriteWrite, key, value);
                 }
             }
         }
@@ -98,7 +98,7 @@ impl<'a> Graph<'a> {
             let found = versions.found(at, key, read);
             let writer = |value: u64| versions.writer((key, value)).map(|at| vertex[at]);
             if let Some((&last, writer)) = found.last().and_then(|last| Some((last, writer(*last)?))) {
-                self.add(writer, reader, DependencyKind::WriteRead, (key, last));
+                self.add(writer, reader, DependencyKind::WriteRead, key, last);
             }
             let Some(longest) = versions.compatible(key, read) else { continue };
             let next = match longest.get(found.len()) {
@@ -107,7 +107,7 @@ impl<'a> Graph<'a> {
             };
             for &missed in next {
                 if let Some(writer) = writer(missed) {
-                    self.add(reader, writer, DependencyKind::ReadWrite, (key, missed));
+                    self.add(reader, writer, DependencyKind::ReadWrite, key, missed);
                 }
             }
         }
@@ -126,7 +126,7 @@ impl<'a> Graph<'a> {
                 // Add no session-order edge from a transaction with an unknown outcome: it may have taken effect after
                 // the session's next transaction.
                 if self.completion_time(from).is_some_and(|done| done <= pair[1].0) {
-                    self.add(from, to, DependencyKind::Process, (0, 0));
+                    self.add(from, to, DependencyKind::Process, 0, 0);
                 }
             }
         }
@@ -138,16 +138,16 @@ impl<'a> Graph<'a> {
         returns.sort_unstable();
         self.edges.resize(self.transactions.len() + returns.len(), Vec::new());
         for (moment, &(_, v)) in (count..).zip(&returns) {
-            self.add(v, moment, DependencyKind::Realtime, (0, 0));
+            self.add(v, moment, DependencyKind::Realtime, 0, 0);
             if moment > count {
-                self.add(moment - 1, moment, DependencyKind::Realtime, (0, 0));
+                self.add(moment - 1, moment, DependencyKind::Realtime, 0, 0);
             }
         }
         for v in 0..count {
             let invoked = self.transaction(v).invoked_ns;
             let before = returns.partition_point(|&(returned, _)| returned < invoked) as u32;
             if before > 0 {
-                self.add(count + before - 1, v, DependencyKind::Realtime, (0, 0));
+                self.add(count + before - 1, v, DependencyKind::Realtime, 0, 0);
             }
         }
     }

@@ -714,7 +714,7 @@ impl Txn {
                 return Err(Error::Conflict { key: read.key });
             }
             read.attach(&mut mutations)?;
-            let committed = self.commit_writes(mutations, (Vec::new(), false), (None, read.commit_ts), options).await;
+            let committed = self.commit_writes(mutations, Vec::new(), false, (None, read.commit_ts), options).await;
             let client = &self.inner.client.inner;
             return committed.inspect_err(|_| client.hot_rows.insert(&read.key, client.clock.now()));
         }
@@ -726,7 +726,7 @@ impl Txn {
         if locks.is_empty() && guarded.is_empty() {
             return match mutations.is_empty() {
                 true => Ok(self.inner.start_ts),
-                false => self.commit_writes(mutations, (Vec::new(), false), (tracked, Timestamp::ZERO), options).await,
+                false => self.commit_writes(mutations, Vec::new(), false, (tracked, Timestamp::ZERO), options).await,
             };
         }
         // `RowLockGuard` releases the row locks even if the commit fails or its future is dropped.
@@ -744,7 +744,7 @@ impl Txn {
             return Ok(self.inner.start_ts);
         }
         let reads = (tracked, ending.locks.newest());
-        let committed = self.commit_writes(mutations, (proven.clone(), shares_keys), reads, options).await;
+        let committed = self.commit_writes(mutations, proven.clone(), shares_keys, reads, options).await;
         if committed.is_ok() {
             // The stores release the row locks of written rows when they apply the writes. Only the others are left to
             // release.
@@ -761,7 +761,8 @@ impl Txn {
     fn commit_writes(
         &self,
         mut mutations: Vec<Mutation>,
-        (proven, shares_keys): (Vec<LockToVerify>, bool),
+        proven: Vec<LockToVerify>,
+        shares_keys: bool,
         (tracked, newest): (Option<Box<TrackedReads>>, Timestamp),
         options: CommitOptions,
     ) -> BoxFuture<'_, Result<Timestamp, Error>> {

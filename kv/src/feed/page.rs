@@ -42,7 +42,9 @@ pub(crate) struct PageReader<'a> {
 impl<'a> PageReader<'a> {
     /// Creates a reader. `locks` must have been taken before `snapshot`, and `versions` after it.
     pub(crate) fn new(
-        (locks, snapshot, versions): (&'a LockHints, &'a dyn Snapshot, &'a VersionHints),
+        locks: &'a LockHints,
+        snapshot: &'a dyn Snapshot,
+        versions: &'a VersionHints,
         query: &'a FeedQuery,
         limits: FeedLimits,
     ) -> Self {

@@ -54,7 +54,8 @@ impl Reader<'_> {
     pub fn changes(
         &self,
         range: &KeyRange,
-        (own_start_ts, since): (Timestamp, Timestamp),
+        own_start_ts: Timestamp,
+        since: Timestamp,
         until: Timestamp,
         left: &mut usize,
     ) -> Result<Changes, MvccError> {

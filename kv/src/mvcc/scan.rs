@@ -83,7 +83,7 @@ pub fn scan_page(
     let mut last = Vec::new();
     loop {
         if !locks.is_valid && locks.visited < MAX_VISITED {
-            window.hand_out(spec, (&mut rows, &mut bytes), &mut row)?;
+            window.hand_out(spec, &mut rows, &mut bytes, &mut row)?;
         }
         let key = window.key();
         let own_write = match locks.up_to(key)? {
@@ -215,7 +215,8 @@ impl RowWindow {
     fn hand_out(
         &mut self,
         spec: ScanSpec,
-        (rows, bytes): (&mut u64, &mut u64),
+        rows: &mut u64,
+        bytes: &mut u64,
         mut row: impl FnMut(&[u8], &[u8]) -> Result<(), MvccError>,
     ) -> Result<(), MvccError> {
         while self.at + 1 < self.rows.len() && *rows + 1 < spec.limit {

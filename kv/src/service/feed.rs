@@ -78,7 +78,7 @@ impl Call<'_> {
         if snapshot.term != term {
             return Err(RegionError::stale_command());
         }
-        let pages = self.read_pages(query, (&locks, &*snapshot.engine), &[&snapshot.region.range]);
+        let pages = self.read_pages(query, &locks, &*snapshot.engine, &[&snapshot.region.range]);
         Ok(pages.map(|pages| FeedResponse { pages, ..FeedResponse::default() }))
     }
 
@@ -108,7 +108,7 @@ impl Call<'_> {
             store.replica_view(led_region.view.region.id).is_some_and(|now| is_same_leader(&led_region.view, &now))
         });
         let regions = Vec::from_iter(led.iter().map(|led_region| &led_region.view.region.range));
-        let mut pages = self.read_pages(query, (&locks, &*snapshot), &regions)?;
+        let mut pages = self.read_pages(query, &locks, &*snapshot, &regions)?;
         for (page, LedRegion { view, voters }) in pages.iter_mut().zip(led) {
             (page.region_id, page.term, page.voters) = (view.region.id.0, view.term.0, voters);
             if let Some(child) = view.split_off.last().filter(|_| self.inner.plant.has(Planted::FeedIgnoresSplit)) {
@@ -162,7 +162,8 @@ impl Call<'_> {
     fn read_pages(
         &self,
         query: &FeedQuery,
-        (locks, snapshot): (&LockHints, &dyn Snapshot),
+        locks: &LockHints,
+        snapshot: &dyn Snapshot,
         regions: &[&KeyRange],
     ) -> Result<Vec<RegionFeedPage>, MvccError> {
         if regions.is_empty() {
@@ -171,7 +172,7 @@ impl Call<'_> {
         let index = &self.inner.caches.feed;
         let limits = index.lock().limits();
         let versions = index.lock().version_hints(query);
-        let mut reader = PageReader::new((locks, snapshot, &versions), query, limits);
+        let mut reader = PageReader::new(locks, snapshot, &versions, query, limits);
         let pages = regions.iter().map(|range| reader.read_region(range)).collect::<Result<Vec<_>, _>>()?;
         index.lock().locks().narrow_extents(reader.finish());
         Ok(pages)

@@ -120,7 +120,7 @@ impl Call<'_> {
             return Ok(Some(get_refused(refused)));
         }
         let seen = bypassed_locks(request.own, request.passed.clone());
-        match self.read_keys(&snapshot, (request.keys.clone(), Vec::new()), read_ts, &seen) {
+        match self.read_keys(&snapshot, request.keys.clone(), Vec::new(), read_ts, &seen) {
             Ok(Ok(pairs)) => Ok(Some(self.of_the_past(reply(Body::Get(GetResponse { pairs, ..Default::default() }))))),
             Ok(Err(_locked)) => self.for_the_leader_to_clear(),
             Err(fault) => Ok(Some(get_refused(fault.into()))),

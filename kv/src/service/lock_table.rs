@@ -175,7 +175,8 @@ impl RowLockTable {
         self: &Arc<Self>,
         owner: Timestamp,
         key: &Bytes,
-        (others, who): (Vec<Timestamp>, Waiter),
+        others: Vec<Timestamp>,
+        who: Waiter,
     ) -> Option<WaitEdgeGuard> {
         let (sender, woken) = oneshot::channel();
         let name = (owner, key.clone());

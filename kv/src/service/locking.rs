@@ -266,7 +266,7 @@ impl Call<'_> {
             RowLockPolicy::Refuse => {
                 return Ok(Row::Refused(Kind::RowLocked(RowLocked { key: key.clone(), owner: 0 })));
             }
-            RowLockPolicy::Wait => rows.wait_behind(owner, key, (vec![sharer], who)),
+            RowLockPolicy::Wait => rows.wait_behind(owner, key, vec![sharer], who),
         };
         let deadlock = pin!(async { behind.as_mut()?.deadlock().await });
         Ok(match select(deadlock, self.inner.clock.sleep(SLICE / 2)).await {
@@ -462,7 +462,7 @@ impl Call<'_> {
         let owner = Timestamp(request.start_ts);
         let others: Vec<Timestamp> = request.transactions.into_iter().take(MAX_AWAITED).map(Timestamp).collect();
         let who = Waiter { label: request.label, twin: Timestamp(request.twin) };
-        let behind = request.keys.first().and_then(|key| rows.wait_behind(owner, key, (others, who)));
+        let behind = request.keys.first().and_then(|key| rows.wait_behind(owner, key, others, who));
         let slice = (self.deadline.since(clock.now()) / 2).min(SLICE);
         let deadlock = match behind {
             // The transaction no longer holds the row, for example after a leader change. Sleep anyway, or the client

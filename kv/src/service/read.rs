@@ -78,7 +78,7 @@ impl Call<'_> {
         let seen = bypassed_locks(request.own, request.passed);
         let unknown = request.keys.iter().zip(&cached).filter(|(_, value)| value.is_none());
         let missed = Vec::from_iter(unknown.map(|(key, _)| key.clone()).take(MISSES_OF_A_REQUEST));
-        Ok(match self.read_keys(&snapshot, (request.keys, cached), at, &seen) {
+        Ok(match self.read_keys(&snapshot, request.keys, cached, at, &seen) {
             Ok(Ok(pairs)) => {
                 let bytes = |key: &Bytes| pairs.iter().find(|pair| pair.key == *key).map_or(0, |pair| pair.value.len());
                 self.cache_rows(missed.iter().map(|key| (key, bytes(key))));
@@ -94,7 +94,8 @@ impl Call<'_> {
     pub(super) fn read_keys(
         &self,
         snapshot: &RegionSnapshot,
-        (keys, cached): (Vec<Bytes>, CachedValues),
+        keys: Vec<Bytes>,
+        cached: CachedValues,
         read_ts: Timestamp,
         seen: &BypassedLocks,
     ) -> Result<Result<Vec<KeyValue>, KeyError>, MvccError> {

@@ -41,7 +41,7 @@ impl Call<'_> {
         let blocker = |m: &Mutation| self.inner.rows.blocker(&m.key, owner, row_lock_of(m.kind()), place);
         let evaluated = txn::spill(&self.latched_reader(&stage.snapshot, keys), &request, &blocker);
         match evaluated {
-            Ok((batch, response)) => self.finish(stage, batch, (None, None)).await.map(|()| response),
+            Ok((batch, response)) => self.finish(stage, batch, None, None).await.map(|()| response),
             Err(fault) => Ok(txn::prewrite_failed(fault.into())),
         }
     }

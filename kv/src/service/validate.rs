@@ -124,7 +124,7 @@ impl Call<'_> {
             Ok((batch, response)) => {
                 let committed = response.one_pc_commit_ts != 0;
                 let freed = committed.then(|| self.inner.rows.freed(owner, &keys)).flatten();
-                self.finish(stage, batch, (Some(published), freed)).await.map(|()| response)
+                self.finish(stage, batch, Some(published), freed).await.map(|()| response)
             }
             Err(fault) => refuse(fault),
         }

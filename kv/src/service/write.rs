@@ -94,7 +94,7 @@ impl Call<'_> {
             Ok((batch, response)) => {
                 let committed = response.one_pc_commit_ts != 0;
                 let freed = committed.then(|| self.inner.rows.freed(owner, &keys)).flatten();
-                self.finish(stage, batch, (published, freed)).await.map(|()| answer(response))
+                self.finish(stage, batch, published, freed).await.map(|()| answer(response))
             }
             Err(fault) => Ok(answer(txn::prewrite_failed(fault.into()))),
         }
@@ -314,7 +314,7 @@ impl Call<'_> {
         match evaluated {
             Ok((batch, response)) => {
                 let freed = ends.and_then(|owner| self.inner.rows.freed(owner, keys));
-                self.finish(stage, batch, (None, freed)).await.map(|()| response)
+                self.finish(stage, batch, None, freed).await.map(|()| response)
             }
             Err(fault) => {
                 tracing::error!(region = %self.target.region, %fault, "stored transactions can't be read");
@@ -339,7 +339,8 @@ impl Call<'_> {
         &self,
         stage: LatchedSnapshot,
         batch: Batch,
-        (published, freed): (Option<MemoryLockGuard>, Option<ReleaseOnApply>),
+        published: Option<MemoryLockGuard>,
+        freed: Option<ReleaseOnApply>,
     ) -> Result<(), RegionError> {
         if batch.is_empty() {
             return Ok(());

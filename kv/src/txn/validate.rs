@@ -62,7 +62,7 @@ fn first_change(
             return Ok(ValidateResponse { error: Some(key_error(Kind::Locked(lock))), ..response });
         }
         loop {
-            match reader.changes(&span, (start_ts, since), until, &mut left)? {
+            match reader.changes(&span, start_ts, since, until, &mut left)? {
                 Changes::None => break,
                 Changes::NoneUpTo(resume_key) => return Ok(ValidateResponse { resume_key, ..response }),
                 Changes::One(key, newest) => {
@@ -88,7 +88,7 @@ pub fn reads_hold(
         if let Some(lock) = reader.blocking_lock(span, at, start_ts)? {
             return Ok(Validity::Refused(key_error(Kind::Locked(lock))));
         }
-        match reader.changes(span, (start_ts, snapshot_ts.max(start_ts)), at, &mut left)? {
+        match reader.changes(span, start_ts, snapshot_ts.max(start_ts), at, &mut left)? {
             Changes::None => {}
             Changes::NoneUpTo(key) => return Ok(Validity::HoldsUpTo(key)),
             Changes::One(key, newest) => {

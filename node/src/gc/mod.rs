@@ -89,7 +89,8 @@ pub struct OldVersions {
 impl OldVersions {
     /// Creates the collector of `store`. `service` is the store's kv service, and `client` is this node's client.
     pub fn new(
-        (store, engine): (StoreHandle, Arc<dyn Engine>),
+        store: StoreHandle,
+        engine: Arc<dyn Engine>,
         (service, client): (Service, kv::Client),
         clock: Arc<dyn Clock>,
         plant: PlantedSlot,

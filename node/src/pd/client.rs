@@ -148,7 +148,7 @@ impl PdClient {
     }
 
     /// Registers this node's store, boot id and PD role, so that calls are served locally while this node is PD.
-    pub fn set_local(&self, (store, boot_id): (StoreId, u64), role: Arc<PdRole>) {
+    pub fn set_local(&self, store: StoreId, boot_id: u64, role: Arc<PdRole>) {
         let mut leadership = role.leadership();
         self.inner.boot_id.store(boot_id, Ordering::Relaxed);
         *self.inner.local.write() = Some((store, role));

@@ -160,7 +160,7 @@ impl Verifier {
         if let Some(usual) = most_alike(&hashes) {
             for store in hashes.keys().filter(|store| !hashes_match(&hashes[*store], &hashes[&usual])) {
                 differences
-                    .push(self.difference(region.id, mark, (usual, &hashes[&usual]), (*store, &hashes[store])).await);
+                    .push(self.difference(region.id, mark, usual, &hashes[&usual], *store, &hashes[store]).await);
             }
         }
         let outcome = match (differences.is_empty(), hashes.len() == region.peers.len()) {
@@ -184,8 +184,10 @@ impl Verifier {
         &self,
         region: RegionId,
         mark: u64,
-        (usual, expected): (StoreId, &ReplicaHash),
-        (store, other): (StoreId, &ReplicaHash),
+        usual: StoreId,
+        expected: &ReplicaHash,
+        store: StoreId,
+        other: &ReplicaHash,
     ) -> ReplicaDifference {
         let mut difference = ReplicaDifference { store_id: store.0, than_store_id: usual.0, ..Default::default() };
         if expected.region != other.region {

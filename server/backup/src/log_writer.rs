@@ -69,8 +69,10 @@ pub(crate) struct LogWriter<'a> {
 impl<'a> LogWriter<'a> {
     /// Continues the log of the cluster `cluster` after `since`.
     pub(crate) async fn open(
-        (gateway, term): (&'a Gateway, &'a BackupTerm),
-        (storage, cluster): (&'a Storage, u64),
+        gateway: &'a Gateway,
+        term: &'a BackupTerm,
+        storage: &'a Storage,
+        cluster: u64,
         since: Timestamp,
     ) -> anyhow::Result<Self> {
         let source = ChangeLog::open(gateway.config().client.clone(), since).await?;

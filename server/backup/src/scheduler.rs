@@ -160,7 +160,7 @@ impl Scheduler {
                 term.begin_log(last_backup.max(storage.log_end().await?)).await?
             }
         };
-        let log = LogWriter::open((gateway, term), (&storage, cluster), since).await?;
+        let log = LogWriter::open(gateway, term, &storage, cluster, since).await?;
         tokio::select! {
             error = self.write_log(term, &storage, log) => Err(error),
             never = self.take_backups(term, &storage, &channels) => match never {},

@@ -178,7 +178,7 @@ async fn authenticate(server: &Server, peer: &Peer, credentials: Credentials) ->
     let gateway = sql_node.gateway();
     let proof = gateway.proof(&applicant(&user, &database, peer)).await?;
     if proof != RequiredCredential::None {
-        check_password(server, peer, &user, (password, proof.clone())).await?;
+        check_password(server, peer, &user, password, proof.clone()).await?;
     }
     // Opening a session checks LOGIN, CONNECT and the connection limits.
     sql::run(
@@ -197,7 +197,8 @@ async fn check_password(
     server: &Server,
     peer: &Peer,
     user: &str,
-    (password, required): (String, RequiredCredential),
+    password: String,
+    required: RequiredCredential,
 ) -> Result<(), ApiError> {
     let permit = server.console.password_checks.clone().acquire_owned().await.map_err(ApiError::unavailable)?;
     // Move the semaphore permit into the hashing thread, because that thread keeps running if the client disconnects.

@@ -240,7 +240,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                 }
                 let (began, span) = (Instant::now(), telemetry::statement_span(&self.session));
                 let done = self.simple(&query.query).instrument(span.clone()).await;
-                return self.observe(None, (began, span), done);
+                return self.observe(None, began, span, done);
             }
             PgWireFrontendMessage::Parse(parse) => {
                 self.session.parse(name_or_unnamed(&parse.name), &parse.query, &parse.type_oids).await?;
@@ -348,7 +348,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         let last = self.wire.peek().await?.ok_or(MessageError::Disconnection)? == b'S';
         let (began, span) = (Instant::now(), telemetry::statement_span(&self.session));
         let done = self.run_portal(portal, max_rows, last).instrument(span.clone()).await;
-        self.observe(Some(portal), (began, span), done)
+        self.observe(Some(portal), began, span, done)
     }
 
     async fn run_portal(&mut self, portal: &str, max_rows: u32, last: bool) -> Result<(), MessageError> {
@@ -369,7 +369,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     fn observe(
         &self,
         portal: Option<&str>,
-        (began, span): (Instant, Span),
+        began: Instant,
+        span: Span,
         done: Result<(), MessageError>,
     ) -> Result<(), MessageError> {
         let elapsed = began.elapsed();

@@ -129,8 +129,7 @@ pub fn follow_sequence(pending: &mut PendingDdl, before: &CatalogSnapshot, old: 
 pub fn keep_constants(catalog: &CatalogSnapshot, table: &mut TableDescriptor, at: usize, to: u32) -> SqlResult<()> {
     let (id, column) = (table.id, table.columns[at].clone());
     let keep = |(kind, text): (TextKind, &mut String)| -> SqlResult<()> {
-        *text =
-            analyzer_catalog::for_expression(text, id, catalog)?.with_literal_types(id, (kind, text.as_str()), to)?;
+        *text = analyzer_catalog::for_expression(text, id, catalog)?.with_literal_types(id, kind, text.as_str(), to)?;
         Ok(())
     };
     if let (Some(default), None) = (&mut table.columns[at].default, column.sequence) {

@@ -75,7 +75,7 @@ impl Gateway {
             return Ok(());
         }
         let writes = |used: &TableUse| used.table == table && has_mode(used, Mode::RowExclusive);
-        self.holders_ended(writes, (waiter, table), request).await
+        self.holders_ended(writes, waiter, table, request).await
     }
 
     /// Waits until all nodes know this node's catalog, and the transactions that then write, truncate or
@@ -98,7 +98,7 @@ impl Gateway {
             // An uncommitted table may belong to any database.
             is_writer && used.pid != pid && (database_catalog.has(used.table) || !all.has(used.table))
         };
-        self.holders_ended(writes, (waiter, NO_TABLE), request).await?;
+        self.holders_ended(writes, waiter, NO_TABLE, request).await?;
         // A lock that a leader change has lost would fail the commit, and the repeated statement would find its own slot.
         if let Some(waiter) = waiter {
             waiter.give_up_rows(&[record::queue_key(NO_TABLE)]).await;
@@ -111,7 +111,7 @@ impl Gateway {
     pub async fn users_ended(&self, table: u32, waiter: &Txn, request: &TableLockRequest) -> SqlResult<()> {
         waiter.lock_rows(&[record::queue_key(NO_TABLE)], &request.row_lock(kv::RowLockMode::KeyShare)).await?;
         let locks = |used: &TableUse| used.table == table && !Modes::from_bits(used.modes as u8).is_empty();
-        self.holders_ended(locks, (Some(waiter), NO_TABLE), request).await
+        self.holders_ended(locks, Some(waiter), NO_TABLE, request).await
     }
 
     /// Waits until the transactions that currently hold a table lock that `matters` have ended.
@@ -121,7 +121,8 @@ impl Gateway {
     async fn holders_ended(
         &self,
         matters: impl Fn(&TableUse) -> bool,
-        (waiter, queue): (Option<&Txn>, u32),
+        waiter: Option<&Txn>,
+        queue: u32,
         request: &TableLockRequest,
     ) -> SqlResult<()> {
         let (clock, key) = (&self.config().clock, record::queue_key(queue));

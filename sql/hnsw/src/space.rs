@@ -127,7 +127,7 @@ impl Space {
 
     /// Returns the distance of a vector from a point without using codes. `None` if the vector cannot be a point.
     pub fn exact_distance(self, vector: &[u8], point: &[u8]) -> Option<f32> {
-        Some(self.compare_vectors((vector, self.factor(vector)?), (self.vector(point), Header::of(point).factor)))
+        Some(self.compare_vectors(vector, self.factor(vector)?, self.vector(point), Header::of(point).factor))
     }
 
     /// Returns about the distance between two points. It is always finite, as USearch assumes.
@@ -158,12 +158,12 @@ impl Space {
                 return if self.index.metric == Metric::InnerProduct { -product } else { squared };
             }
         }
-        self.compare_vectors((self.vector(left), a.factor), (self.vector(right), b.factor))
+        self.compare_vectors(self.vector(left), a.factor, self.vector(right), b.factor)
     }
 
     /// Returns the distance between two vectors, each with its [`Header::factor`]. The Euclidean distance is squared.
     #[inline(always)]
-    fn compare_vectors(self, (left, left_factor): (&[u8], f32), (right, right_factor): (&[u8], f32)) -> f32 {
+    fn compare_vectors(self, left: &[u8], left_factor: f32, right: &[u8], right_factor: f32) -> f32 {
         let (of, left, right) = (self.index.of, &left[LENGTH_BYTES..], &right[LENGTH_BYTES..]);
         let square = |difference: f32| difference * difference;
         let distance = match self.index.metric {

@@ -475,7 +475,7 @@ impl rupg_analyze::Env for Runtime<'_> {
     fn input(&self, oid: u32, text: &str, type_mod: i32) -> Result<Value> {
         self.has_read_time.set(self.has_read_time.get() || may_contain_time(oid));
         let value = crate::extensions::base_type::forms::input(oid, &pg15::input_text(oid, text)?, type_mod, self)
-            .map_err(|error| pg15::with_missing_schema(error, (oid, text), self))?;
+            .map_err(|error| pg15::with_missing_schema(error, oid, text, self))?;
         // Check a literal against domain constraints only in a user's statement. A stored definition, which has no
         // `authority`, must stay readable even if a constraint was added to the domain later.
         if self.session_snapshot.user.authority.is_some() {

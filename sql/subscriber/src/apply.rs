@@ -107,7 +107,7 @@ impl Applier {
                 Change::Row(_) => self.apply_rows(session, rest)?,
                 Change::Truncate { relations, restarts_identity } => {
                     let change = Some(" during message type \"TRUNCATE\"".to_owned());
-                    let truncated = self.truncate(session, relations, (*lsn, *restarts_identity));
+                    let truncated = self.truncate(session, relations, *lsn, *restarts_identity);
                     truncated.map(|()| 1).map_err(|error| ApplyError { error, change })?
                 }
             };
@@ -170,7 +170,8 @@ impl Applier {
         &mut self,
         session: &mut Session,
         relations: &[Arc<RemoteRelation>],
-        (lsn, restarts_identity): (Lsn, bool),
+        lsn: Lsn,
+        restarts_identity: bool,
     ) -> SqlResult<()> {
         let (catalog, mut names) = (session.snapshot(), Vec::new());
         for remote in relations {

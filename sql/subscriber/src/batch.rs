@@ -64,7 +64,7 @@ impl From<SqlError> for ApplyError {
 }
 
 impl ApplyError {
-    fn during(error: SqlError, message_type: &str, (schema, name): (&str, &str)) -> Self {
+    fn during(error: SqlError, message_type: &str, schema: &str, name: &str) -> Self {
         let change =
             format!(" during message type \"{message_type}\" for replication target relation \"{schema}.{name}\"");
         ApplyError { error, change: Some(change) }
@@ -77,7 +77,7 @@ impl ApplyError {
             Operation::Update => "UPDATE",
             Operation::Delete | Operation::Truncate => "DELETE",
         };
-        Self::during(error, message_type, (&change.relation.schema, &change.relation.name))
+        Self::during(error, message_type, &change.relation.schema, &change.relation.name)
     }
 
     /// Like [`Self::of_table`], and adds the row's replica identity to the error's detail, or all its values if the
@@ -454,7 +454,7 @@ impl<'a> Batch<'a> {
             };
             self.guard
                 .block_on(Box::pin(table_batch.pending.verify(target, self.reader.txn(table.storage_id), check)))?
-                .map_err(|error| ApplyError::during(error, message_type, (&table.schema, &table.name)))?;
+                .map_err(|error| ApplyError::during(error, message_type, &table.schema, &table.name))?;
         }
         Ok(())
     }

@@ -152,7 +152,7 @@ impl Mapping {
         let mut destinations = BTreeMap::new();
         for member in members {
             let triggers = names.as_ref().filter(|_| catalog.has_triggers(member.id));
-            let destination = Destination::new(member, (remote, table, &positions), triggers)?;
+            let destination = Destination::new(member, remote, table, &positions, triggers)?;
             destinations.insert(oids::of(member.id), Arc::new(destination));
         }
         let defaults = defaults(catalog, table, &positions)?;
@@ -192,7 +192,9 @@ impl Destination {
     /// columns in `named`. The table's triggers, if it has any, are in `names`.
     fn new(
         table: &Table,
-        (remote, named, named_positions): (&RemoteRelation, &TableDescriptor, &[usize]),
+        remote: &RemoteRelation,
+        named: &TableDescriptor,
+        named_positions: &[usize],
         names: Option<&Arc<AnalyzerCatalog>>,
     ) -> SqlResult<Self> {
         table.check_collator_versions()?;

@@ -50,7 +50,7 @@ impl Worker {
         self.report(|_| {}).await?;
         // The time makes the name differ from that of a slot whose lost connection the publisher has not noticed yet.
         let slot = format!("{}_sync_{}", origin_name(self.object.id), self.session.gateway().now_us());
-        let begun = publisher.begin_copy(&slot, (&table.schema, &table.name), &self.parameters.publications);
+        let begun = publisher.begin_copy(&slot, &table.schema, &table.name, &self.parameters.publications);
         let copy = interruptible(&self.cancel, begun).await?;
         mapping::positions(table, copy.columns.iter().map(String::as_str))?;
         let columns =

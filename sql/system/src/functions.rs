@@ -118,8 +118,7 @@ const FUNCTIONS: &[(&str, Body)] = &[
     }),
     ("pg_filenode_relation", |names, a| {
         let is_default = matches!(number(&a[0]), Some(0 | oids::TABLESPACE));
-        let found =
-            names.class_column(("relfilenode", &a[1]), "oid")?.filter(|_| is_default && number(&a[1]) != Some(0));
+        let found = names.class_column("relfilenode", &a[1], "oid")?.filter(|_| is_default && number(&a[1]) != Some(0));
         let is_temporary = |oid: &u32| {
             names
                 .0
@@ -198,7 +197,7 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_operator_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
     ("pg_opfamily_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
     ("pg_relation_filenode", |names, a| {
-        Ok(names.class_column(("oid", &a[0]), "relfilenode")?.filter(|file| *file != 0).map_or(Datum::Null, Datum::Oid))
+        Ok(names.class_column("oid", &a[0], "relfilenode")?.filter(|file| *file != 0).map_or(Datum::Null, Datum::Oid))
     }),
     ("pg_relation_is_publishable", |names, a| {
         let exists = number(&a[0]).and_then(|oid| names.0.securable(oid)).is_some();
@@ -297,7 +296,7 @@ pub fn shown(snapshot: &CatalogSnapshot, what: DefinitionFunction, arguments: &[
     let schemas = snapshot.searched().lookup_order();
     // `pg_get_viewdef(view, wrap_column)` implies the pretty form.
     let pretty = matches!(arguments.get(1), Some(Datum::Bool(true) | Datum::Int4(_)));
-    match (names.shown(what, oid, (&schemas, pretty)).map_err(SqlError::from), object) {
+    match (names.shown(what, oid, &schemas, pretty).map_err(SqlError::from), object) {
         (Err(_), Some(object)) if let Some(text) = stored_text(what, object) => {
             Ok(Datum::text(snapshot.without_aliases(&text)))
         }
@@ -389,7 +388,7 @@ impl FunctionCatalog {
     }
 
     /// Returns the oid in the column `wanted` of the row of `pg_class` that has this oid in the column `known`.
-    fn class_column(&self, (own_class, oid): (&str, &Datum), wanted_class: &str) -> SqlResult<Option<u32>> {
+    fn class_column(&self, own_class: &str, oid: &Datum, wanted_class: &str) -> SqlResult<Option<u32>> {
         let Some(classes) = crate::table(&self.0, PG_CATALOG, "pg_class")? else { return Ok(None) };
         let row = number(oid).and_then(|oid| classes.find(own_class, &Value::Oid(oid))?.pop());
         Ok(row.zip(classes.place(wanted_class)).and_then(|(row, column)| classes.rows()[row][column].as_oid()))

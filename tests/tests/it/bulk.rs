@@ -190,7 +190,7 @@ async fn statistics_come_by_themselves_and_change_plans() {
 
 /// Creates the table `t`, runs the SQL `before`, and copies 12,000 rows into the table. During the COPY, the session
 /// `other` runs the SQL `meanwhile`. Returns whether the COPY was committed as a bulk load.
-async fn staged((client, other): (&Client, &Client), before: &str, meanwhile: &str) -> Result<bool, String> {
+async fn staged(client: &Client, other: &Client, before: &str, meanwhile: &str) -> Result<bool, String> {
     rows(client, "DROP TABLE IF EXISTS t; CREATE TABLE t (id int PRIMARY KEY, n serial UNIQUE CHECK (n > 0))").await;
     rows(client, before).await;
     let storage = "SELECT relfilenode FROM pg_class WHERE relname = 't'";
@@ -233,7 +233,7 @@ async fn a_copy_into_a_blank_table_is_a_bulk_load_unless_others_use_the_table() 
         ("ALTER TABLE t SPLIT AT VALUES (5000)", "", Ok(false), "12000"),
         ("", "", Ok(true), "12000"),
     ] {
-        assert_eq!(staged((&client, &other), before, meanwhile).await, outcome, "{before} / {meanwhile}");
+        assert_eq!(staged(&client, &other, before, meanwhile).await, outcome, "{before} / {meanwhile}");
         assert_eq!(rows(&other, "SELECT count(*) FROM t").await, count, "{before} / {meanwhile}");
     }
     // Cut the power while the next bulk load is in progress and not committed.

@@ -236,7 +236,7 @@ async fn advisory_locks_hold_between_nodes() {
 
 /// Creates a deadlock: each session takes one lock of the pair, then requests the other. Returns the time from the last
 /// request to the deadlock error.
-async fn crosswise((a, b, viewer): (&Client, &Client, &Client), [first, second]: [&str; 2]) -> Duration {
+async fn crosswise(a: &Client, b: &Client, viewer: &Client, [first, second]: [&str; 2]) -> Duration {
     a.batch_execute(&format!("BEGIN; {first}")).await.unwrap();
     b.batch_execute(&format!("BEGIN; {second}")).await.unwrap();
     let error_of = async |client: &Client, statement: &str| {
@@ -280,7 +280,7 @@ async fn deadlocks_over_locks_of_any_kinds_are_found_soon() {
     for pair in pairs {
         let mut times = Vec::new();
         for _ in 0..5 {
-            times.push(crosswise((&a, &b, &viewer), pair).await);
+            times.push(crosswise(&a, &b, &viewer, pair).await);
         }
         times.sort_unstable();
         println!("{pair:?}: {times:?}");

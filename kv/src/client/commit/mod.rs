@@ -288,7 +288,7 @@ impl Job {
             Effect::Prewrite { id, run, protocol, validated, repeat } => {
                 self.pause(repeat).await;
                 let patience = patience_for(run.len(), patience(repeat.count));
-                self.prewrite(id, run, (protocol, validated), patience, deadline)
+                self.prewrite(id, run, protocol, validated, patience, deadline)
                     .await
                     .unwrap_or_else(|e| Event::Refused(id, e))
             }
@@ -351,7 +351,7 @@ impl Job {
         let validation = Validation { start_ts: *start_ts, snapshot: reads.snapshot, at, holds_locks };
         match reads.tracked.as_deref().filter(|tracked| tracked.may_reorder) {
             Some(tracked) => {
-                Box::pin(client.validate_or_reorder((&reads.spans, tracked), &self.keys, validation, deadline)).await
+                Box::pin(client.validate_or_reorder(&reads.spans, tracked, &self.keys, validation, deadline)).await
             }
             None => client.validate_reads(&reads.spans, validation, deadline).await,
         }
@@ -419,7 +419,8 @@ impl Job {
         &self,
         id: SendId,
         run: MutationRange,
-        (protocol, validated): (Protocol, Option<Timestamp>),
+        protocol: Protocol,
+        validated: Option<Timestamp>,
         patience: Duration,
         deadline: Deadline,
     ) -> Result<Event, Error> {

@@ -399,7 +399,7 @@ impl Txn {
             None if response.waiting => Ok(Vec::new()),
             None if (1..=keys.len()).contains(&response.rows.len()) => {
                 let place = LockScope { region: RegionId(response.region_id), term: Term(response.term) };
-                self.granted((keys, place), lock, response.rows)
+                self.granted(keys, place, lock, response.rows)
             }
             None => Err(wrong_answer("row lock")),
             Some(KeyErrorClass::Locked(lock)) => {
@@ -438,7 +438,8 @@ impl Txn {
 
     fn granted(
         &self,
-        (keys, place): (&[Bytes], LockScope),
+        keys: &[Bytes],
+        place: LockScope,
         lock: &RowLock,
         rows: Vec<wire::LockedRow>,
     ) -> Result<Vec<LockedRow>, Error> {

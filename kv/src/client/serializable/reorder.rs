@@ -54,7 +54,8 @@ impl Client {
     /// change. Fails with [`Error::ReadConflict`] if that is not possible either.
     pub(in crate::client) async fn validate_or_reorder(
         &self,
-        (spans, tracked): (&[KeyRange], &TrackedReads),
+        spans: &[KeyRange],
+        tracked: &TrackedReads,
         mutations: &[Mutation],
         validation: Validation,
         deadline: Deadline,

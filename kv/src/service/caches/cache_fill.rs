@@ -71,17 +71,17 @@ impl Call<'_> {
     /// Queues the keys from `first` to `last` to be loaded into the row cache, after a short scan has read them from
     /// the engine.
     pub(in crate::service) fn cache_span(&self, first: &[u8], last: &[u8], read_ts: Timestamp) {
-        self.inner.queue_fill(self.target, (first, last), read_ts, false);
+        self.inner.queue_fill(self.target, first, last, read_ts, false);
     }
 }
 
 impl Inner {
     /// Queues the keys around `key` to be loaded into the row cache from this store's follower replica.
     pub(in crate::service) fn cache_for_follower(&self, target: Target, key: &[u8]) {
-        self.queue_fill(target, (key, key), Timestamp::ZERO, true);
+        self.queue_fill(target, key, key, Timestamp::ZERO, true);
     }
 
-    fn queue_fill(&self, target: Target, (first, last): (&[u8], &[u8]), read_ts: Timestamp, is_follower: bool) {
+    fn queue_fill(&self, target: Target, first: &[u8], last: &[u8], read_ts: Timestamp, is_follower: bool) {
         let cache = self.caches.rows.read();
         let Some(first) = cache.first_missing(first, last).filter(|_| cache.admits_miss()) else { return };
         drop(cache);

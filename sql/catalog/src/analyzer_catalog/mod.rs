@@ -746,11 +746,7 @@ impl AnalyzerCatalogBuilder<'_> {
         // user-defined object.
         if self.requested.constraints && !table.family.callable.is_empty() {
             for check in &table.checks {
-                self.names.add_constraint(
-                    (&table.schema, &table.name),
-                    (&check.name, &check.expr),
-                    oids::of(check.id),
-                )?;
+                self.names.add_constraint(&table.schema, &table.name, &check.name, &check.expr, oids::of(check.id))?;
             }
             let btree = |index: &&ExpressionIndex| !index.unique && index.definition.contains(" USING btree ");
             for index in table.expression_indexes.iter().filter(btree).filter(|index| index.exclusion.is_none()) {
@@ -821,7 +817,7 @@ pub fn tree(snapshot: &CatalogSnapshot, table: u32, apart: Option<u32>) -> SqlRe
 pub fn add_collations(names: &mut AnalyzerCatalog, table: &TableDescriptor) {
     for (at, (_, column)) in table.visible().enumerate() {
         if let Some(oid) = table.declared_collation(column) {
-            names.set_column_collation((table.id, at), oid, column.collator);
+            names.set_column_collation(table.id, at, oid, column.collator);
         }
     }
 }
@@ -935,7 +931,7 @@ fn add_owned_sequences(
         let drawn = column.sequence.and_then(|id| snapshot.sequence(id));
         let is_own = |owner: Owner| (owner.table, owner.column) == (table.id, column.id);
         if let Some(own_sequence) = drawn.filter(|sequence| sequence.owner.is_some_and(is_own)) {
-            names.own_sequence((&own_sequence.schema, &own_sequence.name), table.id, number)?;
+            names.own_sequence(&own_sequence.schema, &own_sequence.name, table.id, number)?;
         }
     }
     Ok(())

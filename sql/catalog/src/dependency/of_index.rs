@@ -31,8 +31,7 @@ fn by_definition(table: &TableDescriptor, parent: &TableDescriptor) -> Vec<Index
     let mut links = vec![IndexLink { own: PRIMARY_INDEX, above: PRIMARY_INDEX }];
     let is_free = |links: &[IndexLink], id: u32| links.iter().all(|link| link.own != id);
     for above in &parent.indexes {
-        let index =
-            table.indexes.iter().find(|index| index.is_like((table, parent), above) && is_free(&links, index.id));
+        let index = table.indexes.iter().find(|index| index.is_like(table, parent, above) && is_free(&links, index.id));
         links.extend(index.map(|partition_index| IndexLink { own: partition_index.id, above: above.id }));
     }
     for above in &parent.expression_indexes {

@@ -201,7 +201,7 @@ pub fn partition_members(catalog: &CatalogSnapshot, table: &TableDescriptor) -> 
         let alike = table
             .foreign_keys
             .iter()
-            .filter(|foreign_key| foreign_key.is_like((table, parent), above) && is_free(&constraints, foreign_key.id));
+            .filter(|foreign_key| foreign_key.is_like(table, parent, above) && is_free(&constraints, foreign_key.id));
         let partition_key = alike.min_by_key(|partition_key| partition_key.name != above.name);
         constraints.extend(partition_key.map(|partition_key| [partition_key.id, above.id].map(oids::of)));
     }

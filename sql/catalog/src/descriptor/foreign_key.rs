@@ -61,7 +61,7 @@ impl ForeignKeyDescriptor {
     }
 
     /// Returns true if this constraint on the table `own` is equivalent to `other` on the table `others`.
-    pub fn is_like(&self, (table, others): (&TableDescriptor, &TableDescriptor), other: &Self) -> bool {
+    pub fn is_like(&self, table: &TableDescriptor, others: &TableDescriptor, other: &Self) -> bool {
         let rules = |key: &Self| {
             (
                 key.parent,

@@ -212,7 +212,7 @@ impl IndexDescriptor {
     }
     /// Returns true if this index is equivalent to the index `other`. `own` and `others` are their respective tables.
     /// Columns are compared by name.
-    pub fn is_like(&self, (own_table, others): (&TableDescriptor, &TableDescriptor), other: &IndexDescriptor) -> bool {
+    pub fn is_like(&self, own_table: &TableDescriptor, others: &TableDescriptor, other: &IndexDescriptor) -> bool {
         let columns = |table: &TableDescriptor, index: &IndexDescriptor| -> Vec<(String, bool, bool)> {
             let column =
                 |column: &IndexColumn| (table.columns[column.at].name.clone(), column.descending, column.nulls_first);

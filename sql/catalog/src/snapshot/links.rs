@@ -59,7 +59,7 @@ impl CatalogSnapshot {
         key: &ForeignKeyDescriptor,
     ) -> Option<(&Table, &ForeignKeyDescriptor)> {
         let parent = self.partitioned(table.id)?;
-        Some((parent, parent.foreign_keys.iter().find(|other| key.is_like((table, parent), other))?))
+        Some((parent, parent.foreign_keys.iter().find(|other| key.is_like(table, parent, other))?))
     }
     /// Returns the table locks needed to modify rows of `table`. The table itself and all tables that reference it,
     /// directly or indirectly, get ROW EXCLUSIVE. The tables that any of these reference get ROW SHARE.

@@ -196,7 +196,7 @@ pub fn is_note(key: &[u8]) -> bool {
 
 /// Adds a note to `txn`, at the position `sequence` among its changes. `number` must differ from those of its other
 /// notes.
-pub fn write(txn: &Txn, (database, number): (u32, u64), sequence: u64, note: Note) -> SqlResult<()> {
+pub fn write(txn: &Txn, database: u32, number: u64, sequence: u64, note: Note) -> SqlResult<()> {
     let mut key = BytesMut::from(&id_key(DECODING_NOTES, database)[..]);
     key.put_u64(txn.start_ts().0);
     key.put_u64(number);

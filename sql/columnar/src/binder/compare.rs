@@ -99,7 +99,7 @@ pub(super) fn pair(left: &ArrowEncoding, right: &ArrowEncoding) -> Option<(Df, D
         ComparisonClass::Float => (float_key(left), float_key(right)),
         ComparisonClass::Numeric => match (left.form.precision_scale(), right.form.precision_scale()) {
             (Some((p, s)), Some((q, t))) if p - s + s.max(t) <= MAX_PRECISION && q - t + s.max(t) <= MAX_PRECISION => {
-                numbers((left, p, s), (right, q, t))
+                numbers(left, p, s, right, q, t)
             }
             _ => (key(left), key(right)),
         },
@@ -122,7 +122,7 @@ pub(super) fn equality_pair(left: &ArrowEncoding, right: &ArrowEncoding) -> Opti
 
 /// Converts two fixed-scale numerics to one type. If one is a constant, only the constant is cast where possible,
 /// because a cast around a key column would prevent a primary key range scan.
-fn numbers((left, p, s): (&ArrowEncoding, u8, u8), (right, q, t): (&ArrowEncoding, u8, u8)) -> (Df, Df) {
+fn numbers(left: &ArrowEncoding, p: u8, s: u8, right: &ArrowEncoding, q: u8, t: u8) -> (Df, Df) {
     let scale = s.max(t);
     let form = fixed((p - s).max(q - t) + scale, scale);
     let is_constant = |encoded: &ArrowEncoding| matches!(encoded.expr, Df::Literal(..));

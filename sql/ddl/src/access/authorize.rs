@@ -154,12 +154,12 @@ pub fn definition(
         if let Some(schema) = names.multirange_schema(id).filter(|schema| *schema != object.schema) {
             catalog.check(&catalog.securable_schema(schema)?, acl::CREATE)?;
         }
-        return parts(catalog, object, (id, names));
+        return parts(catalog, object, id, names);
     }
     for object in defined.changed.iter().filter_map(|id| catalog.object(*id)) {
         let holder = catalog.holder(Entity::Object(object))?;
         catalog.check_owner(&holder.ok_or_else(|| denied(format!("must be superuser to change {}", object.name)))?)?;
-        names.object(object.id).iter().try_for_each(|now| parts(catalog, now, (object.id, names)))?;
+        names.object(object.id).iter().try_for_each(|now| parts(catalog, now, object.id, names))?;
     }
     defined
         .noted_tables
@@ -169,7 +169,7 @@ pub fn definition(
 }
 
 /// Checks that the user may use the objects that a new or changed object refers to.
-fn parts(catalog: &CatalogSnapshot, object: &pg::Object, (id, names): (u32, &pg::AnalyzerCatalog)) -> SqlResult<()> {
+fn parts(catalog: &CatalogSnapshot, object: &pg::Object, id: u32, names: &pg::AnalyzerCatalog) -> SqlResult<()> {
     let relation = || {
         names
             .relation_of(id)

@@ -175,7 +175,7 @@ pub fn on_large_object(
         return Err(denied(format!("permission denied for large object {oid}")));
     }
     let text = format!("\"large object {oid}\"");
-    let (grantor, allowed) = granting.grantor(&acl, owner, (requested.unwrap_or(all), requested.is_none()), &text);
+    let (grantor, allowed) = granting.grantor(&acl, owner, requested.unwrap_or(all), requested.is_none(), &text);
     granting.apply(&mut acl, owner, grantor, allowed)?;
     metadata.acl = Some(acl);
     Ok(granting.warnings)
@@ -218,7 +218,7 @@ impl<'a> GrantExecution<'a> {
                 return Err(object.refusal());
             }
             let (grantor, allowed) =
-                self.grantor(&before, owner, (whole & all, wanted_privileges.whole.is_none()), &format!("\"{name}\""));
+                self.grantor(&before, owner, whole & all, wanted_privileges.whole.is_none(), &format!("\"{name}\""));
             self.apply(protection.acl.insert(before.clone()), owner, grantor, allowed)?;
         }
         for (number, (column, privileges)) in self.columns(object, wanted_privileges, protection)? {
@@ -229,7 +229,7 @@ impl<'a> GrantExecution<'a> {
             }
             let acl = protection.columns.entry(number).or_default();
             let both = Acl { items: [&before.items[..], &acl.items].concat() };
-            let (grantor, allowed) = self.grantor(&both, owner, (privileges, privileges == acl::OF_COLUMNS), &text);
+            let (grantor, allowed) = self.grantor(&both, owner, privileges, privileges == acl::OF_COLUMNS, &text);
             self.apply(acl, owner, grantor, allowed)?;
         }
         Ok(())
@@ -268,7 +268,8 @@ impl<'a> GrantExecution<'a> {
         &mut self,
         acl: &Acl,
         owner: u32,
-        (required_privileges, is_all): (Privileges, bool),
+        required_privileges: Privileges,
+        is_all: bool,
         display_name: &str,
     ) -> (u32, Privileges) {
         let user = self.catalog.user();

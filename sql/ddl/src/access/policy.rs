@@ -93,7 +93,7 @@ pub async fn run(
             notices.extend(set_roles(&pending.catalog, &mut policy, clauses)?);
             for (condition, text) in [(&mut policy.using, &clauses.using), (&mut policy.check, &clauses.check)] {
                 let Some(text) = text else { continue };
-                let old = condition.replace(keep_condition(gateway, pending, (&table, text), session_snapshot).await?);
+                let old = condition.replace(keep_condition(gateway, pending, &table, text, session_snapshot).await?);
                 old.into_iter().for_each(|old| pending.drop_object(old));
             }
         }
@@ -140,7 +140,8 @@ fn set_roles(catalog: &CatalogSnapshot, policy: &mut Policy, clauses: &PolicyCla
 async fn keep_condition(
     gateway: &Gateway,
     pending: &mut PendingDdl,
-    (table, text): (&Table, &str),
+    table: &Table,
+    text: &str,
     session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<u32> {
     let name = format!("{CONDITION}{}_", gateway.new_ids(1).await?);

@@ -64,7 +64,7 @@ pub async fn run(
             "ALTER ROLE"
         }
         RoleStatement::Rename { role, to } => {
-            notices.extend(rename(&catalog, &mut roles, (role, to))?);
+            notices.extend(rename(&catalog, &mut roles, role, to)?);
             "ALTER ROLE"
         }
         RoleStatement::Membership(change, tag) => {
@@ -72,7 +72,7 @@ pub async fn run(
             tag
         }
         RoleStatement::Set { role, database, assignment, tag } => {
-            set_default(&catalog, &mut roles, (role.as_ref(), database.as_deref()), assignment, needs_superuser)?;
+            set_default(&catalog, &mut roles, role.as_ref(), database.as_deref(), assignment, needs_superuser)?;
             tag
         }
         RoleStatement::Comment { role, text } => {
@@ -87,14 +87,14 @@ pub async fn run(
             set_system_setting(&catalog, &mut roles, name, value.as_deref()).map(|()| "ALTER SYSTEM")?
         }
         RoleStatement::NamespaceGrant { grants, select, update, namespaces, roles: grantees } => {
-            grant_on_namespaces(&catalog, &mut roles, (*grants, *select, *update), namespaces, grantees)?
+            grant_on_namespaces(&catalog, &mut roles, *grants, *select, *update, namespaces, grantees)?
         }
         RoleStatement::SystemSetting { name, value } => {
             return set_placement(pending, name, value.as_deref()).map(|()| ("ALTER SYSTEM", notices));
         }
         RoleStatement::ResetSystemSettings => reset_system_settings(&catalog, &mut roles)?,
         RoleStatement::Drop { roles: names, if_exists } => {
-            names.iter().try_for_each(|name| drop_role(&catalog, &mut roles, (name, *if_exists), &mut notices))?;
+            names.iter().try_for_each(|name| drop_role(&catalog, &mut roles, name, *if_exists, &mut notices))?;
             "DROP ROLE"
         }
     };
@@ -155,7 +155,9 @@ fn reset_system_settings(catalog: &CatalogSnapshot, roles: &mut Roles) -> SqlRes
 fn grant_on_namespaces(
     catalog: &CatalogSnapshot,
     roles: &mut Roles,
-    (grants, select, update): (bool, bool, bool),
+    grants: bool,
+    select: bool,
+    update: bool,
     namespaces: &[String],
     grantees: &[RoleName],
 ) -> SqlResult<&'static str> {
@@ -271,7 +273,8 @@ fn altered<'a>(catalog: &CatalogSnapshot, roles: &'a mut Roles, name: &RoleName)
 fn set_default(
     catalog: &CatalogSnapshot,
     roles: &mut Roles,
-    (role, database): (Option<&RoleName>, Option<&str>),
+    role: Option<&RoleName>,
+    database: Option<&str>,
     Assignment { name, value }: &Assignment,
     needs_superuser: fn(&str) -> bool,
 ) -> SqlResult<()> {
@@ -410,7 +413,7 @@ fn in_use(catalog: &CatalogSnapshot, role: u32) -> Option<&'static str> {
         .map(|(_, word)| word)
 }
 
-fn rename(catalog: &CatalogSnapshot, roles: &mut Roles, (name, to): (&str, &str)) -> SqlResult<Option<SqlError>> {
+fn rename(catalog: &CatalogSnapshot, roles: &mut Roles, name: &str, to: &str) -> SqlResult<Option<SqlError>> {
     let role = existing(roles, name)?.clone();
     if let Some(user) = in_use(catalog, role.oid) {
         let user = if role.oid == catalog.searched().actor.session_user { "session user" } else { user };
@@ -437,7 +440,8 @@ fn rename(catalog: &CatalogSnapshot, roles: &mut Roles, (name, to): (&str, &str)
 fn drop_role(
     catalog: &CatalogSnapshot,
     roles: &mut Roles,
-    (name, if_exists): (&str, bool),
+    name: &str,
+    if_exists: bool,
     notices: &mut Vec<SqlError>,
 ) -> SqlResult<()> {
     refuse(catalog, &[(lacks_create_role(catalog), "permission denied to drop role")])?;

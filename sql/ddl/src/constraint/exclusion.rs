@@ -72,10 +72,10 @@ pub async fn add(
         _ => {}
     }
     let id = gateway.new_ids(1).await?;
-    Box::pin(expression_index::create(gateway, pending, table, (create, id), transaction)).await?;
+    Box::pin(expression_index::create(gateway, pending, table, create, id, transaction)).await?;
     let target = Target::new(Arc::clone(pending.catalog.by_id(table.id).unwrap_or(table)));
     let reader = transaction.reader(gateway, &[table]).await?;
-    transaction.guard.run(validate(&reader, &pending.catalog, (&target, Some(id)), transaction)).await
+    transaction.guard.run(validate(&reader, &pending.catalog, &target, Some(id), transaction)).await
 }
 
 /// Validates the rows that `txn` sees against the table's exclusion constraints, or only against the one with the index
@@ -83,7 +83,8 @@ pub async fn add(
 pub async fn validate(
     txn: &Txn,
     catalog: &CatalogSnapshot,
-    (target, only): (&Target, Option<u32>),
+    target: &Target,
+    only: Option<u32>,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
     for index in &target.indexes {

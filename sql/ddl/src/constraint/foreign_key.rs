@@ -134,7 +134,7 @@ fn check_not_assigned(clause: &ForeignKeyClause) -> SqlResult<()> {
 }
 
 /// Returns error 55000 for ALTER CONSTRAINT of the constraint `name` of `table`, which derives from `key` of `root`.
-pub(crate) fn not_alterable((table, name): (&Table, &str), (root, key): (&Table, &ForeignKeyDescriptor)) -> SqlError {
+pub(crate) fn not_alterable(table: &Table, name: &str, (root, key): (&Table, &ForeignKeyDescriptor)) -> SqlError {
     let message = format!("cannot alter constraint \"{name}\" on relation \"{}\"", table.name);
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
         .with_detail(format!(
@@ -293,7 +293,8 @@ pub async fn add(
     pending: &mut PendingDdl,
     child: &Table,
     clause: &ForeignKeyClause,
-    (unchecked, transaction): (bool, &DdlTransaction<'_>),
+    unchecked: bool,
+    transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
     let id = gateway.new_ids(1).await?;
     let key = ForeignKeyDescriptor { validated: !unchecked, ..described(&pending.catalog, child, clause, id, &[])? };
@@ -313,14 +314,15 @@ pub async fn add(
 pub async fn inherit(
     gateway: &Gateway,
     pending: &mut PendingDdl,
-    (partition, table): (&Table, &Table),
+    partition: &Table,
+    table: &Table,
     key: &ForeignKeyDescriptor,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
     if partition
         .foreign_keys
         .iter()
-        .any(|foreign_key| foreign_key.validated && foreign_key.is_like((partition, table), key))
+        .any(|foreign_key| foreign_key.validated && foreign_key.is_like(partition, table, key))
     {
         return Ok(());
     }

@@ -72,11 +72,12 @@ pub async fn add(
     pending: &mut PendingDdl,
     table: &Table,
     constraint: &Constraint,
-    (not_valid, transaction): (bool, &DdlTransaction<'_>),
+    not_valid: bool,
+    transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
     match constraint {
         Constraint::Key(key @ KeyClause { using_index: Some(index), .. }) => {
-            add_using(gateway, pending, table, (key, index), transaction).await
+            add_using(gateway, pending, table, key, index, transaction).await
         }
         Constraint::Key(key) if key.primary => {
             key.columns.iter().try_for_each(|name| table.place_of(name).map(drop))?;
@@ -87,8 +88,8 @@ pub async fn add(
             index::add(gateway, pending, table, index::read_unique(key, &table.columns)?, transaction).await
         }
         Constraint::Exclusion(create) => exclusion::add(gateway, pending, table, create, transaction).await,
-        Constraint::ForeignKey(key) => foreign_key::add(gateway, pending, table, key, (not_valid, transaction)).await,
-        Constraint::Check(check) => add_check(gateway, pending, table, check.clone(), (not_valid, transaction)).await,
+        Constraint::ForeignKey(key) => foreign_key::add(gateway, pending, table, key, not_valid, transaction).await,
+        Constraint::Check(check) => add_check(gateway, pending, table, check.clone(), not_valid, transaction).await,
     }
 }
 
@@ -97,7 +98,8 @@ async fn add_using(
     gateway: &Arc<Gateway>,
     pending: &mut PendingDdl,
     table: &Table,
-    (key, old): (&KeyClause, &str),
+    key: &KeyClause,
+    old: &str,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
     let (name, primary, deferral) = (key.name.as_deref().unwrap_or(old).to_owned(), key.primary, key.deferral);
@@ -166,7 +168,8 @@ async fn check_rows(
     gateway: &Gateway,
     pending: &PendingDdl,
     table: &Table,
-    (check, transaction): (&CheckDescriptor, &DdlTransaction<'_>),
+    check: &CheckDescriptor,
+    transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
     let reader = transaction.reader(gateway, &[table]).await?;
     transaction
@@ -185,13 +188,14 @@ async fn add_check(
     pending: &mut PendingDdl,
     table: &Table,
     clause: CheckClause,
-    (not_valid, transaction): (bool, &DdlTransaction<'_>),
+    not_valid: bool,
+    transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
     let id = gateway.new_ids(1).await?;
     let taken_names: Vec<String> = names_of(table);
     let described = CheckDescriptor { not_valid, ..check::described(pending, table, clause, id, &taken_names)? };
     if !not_valid {
-        check_rows(gateway, pending, table, (&described, transaction)).await?;
+        check_rows(gateway, pending, table, &described, transaction).await?;
     }
     let mut new = foreign_key::next(table);
     new.checks.push(described);
@@ -221,7 +225,8 @@ pub async fn validate(
     gateway: &Gateway,
     pending: &mut PendingDdl,
     table: &Table,
-    (name, transaction): (&str, &DdlTransaction<'_>),
+    name: &str,
+    transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
     let declared =
         crate::partition::partition_constraint::key_of(&pending.catalog, table, name).map(|key| key.name.clone());
@@ -229,7 +234,7 @@ pub async fn validate(
     let Some(key) = table.foreign_keys.iter().find(|key| key.name == name) else {
         if let Some(at) = table.checks.iter().position(|check| check.name == name) {
             if table.checks[at].not_valid {
-                check_rows(gateway, pending, table, (&table.checks[at], transaction)).await?;
+                check_rows(gateway, pending, table, &table.checks[at], transaction).await?;
                 let mut new = foreign_key::next(table);
                 new.checks[at].not_valid = false;
                 pending.put(Arc::new(new));

@@ -28,7 +28,7 @@ pub async fn foreign_key(
     key: &ForeignKeyDescriptor,
 ) -> SqlResult<()> {
     let Some(parent) = catalog.by_id(key.parent) else { return Ok(()) };
-    first_orphan(place, catalog, (child, parent), key)
+    first_orphan(place, catalog, child, parent, key)
         .await?
         .map_or(Ok(()), |values| Err(orphan(child, parent, key, &values)))
 }
@@ -37,7 +37,8 @@ pub async fn foreign_key(
 pub async fn first_orphan(
     (gateway, transaction): (&Gateway, &DdlTransaction<'_>),
     catalog: &CatalogSnapshot,
-    (child, parent): (&Table, &Table),
+    child: &Table,
+    parent: &Table,
     key: &ForeignKeyDescriptor,
 ) -> SqlResult<Option<Vec<Datum>>> {
     let holders = catalog.holders(key)?;
@@ -46,7 +47,7 @@ pub async fn first_orphan(
     let mut scan = txn.scan(ScanOptions { range: child.rows(), ..Default::default() });
     while let Some(page) = transaction.guard.run(async { Ok(scan.next_page().await?) }).await? {
         let rows = page.rows.iter().map(|(key, value)| codec.decode(key, value)).collect::<SqlResult<Vec<_>>>()?;
-        if let Some(values) = orphans(|_| &txn, catalog, (child, parent), key, &rows).await?.into_iter().next() {
+        if let Some(values) = orphans(|_| &txn, catalog, child, parent, key, &rows).await?.into_iter().next() {
             return Ok(Some(values));
         }
     }

@@ -44,7 +44,8 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// Bulk-loads a new index, not yet visible to others, from the rows that `reader` sees. Writers of the table must be
 /// blocked. Returns whether there were any entries. Fails with 23505 for a duplicate value.
 pub async fn load(
-    (gateway, reader): (&Gateway, &Txn),
+    gateway: &Gateway,
+    reader: &Txn,
     table: &Table,
     index: IndexCodec,
     transaction: &DdlTransaction<'_>,
@@ -78,7 +79,8 @@ pub async fn load(
 /// `reader` sees the table's current rows. Writes nothing and returns `false` if the current rows need different
 /// entries than the rows at `snapshot`, or if the entries exceed `CHUNK_BYTES`.
 pub async fn load_at(
-    (gateway, reader): (&Gateway, &Txn),
+    gateway: &Gateway,
+    reader: &Txn,
     (older, snapshot): (&Txn, Timestamp),
     table: &Table,
     index: &IndexCodec,

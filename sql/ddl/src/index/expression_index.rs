@@ -254,7 +254,8 @@ pub async fn create(
     gateway: &Arc<Gateway>,
     pending: &mut PendingDdl,
     table: &Table,
-    (create, id): (&CreateIndex, u32),
+    create: &CreateIndex,
+    id: u32,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<Option<SqlError>> {
     let mut bound = create.clone();
@@ -285,12 +286,14 @@ pub async fn create(
                 index::build_concurrently(
                     gateway,
                     &calling,
-                    (id, &|table| table.expression_indexes.push(on_expressions.clone())),
-                    (create, transaction),
+                    id,
+                    &|table| table.expression_indexes.push(on_expressions.clone()),
+                    create,
+                    transaction,
                 )
                 .await?
             }
-            false => index::fill_in(gateway, pending, (table, new), codec.clone(), transaction).await?,
+            false => index::fill_in(gateway, pending, table, new, codec.clone(), transaction).await?,
         }
         build_graphs(gateway, &codec, transaction).await?;
         return Ok(None);

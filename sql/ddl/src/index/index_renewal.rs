@@ -58,14 +58,14 @@ pub(crate) async fn run(
         let mut dropped = Vec::new();
         for (partition, index_id) in index_tree(&before, root, above).into_iter().skip(1) {
             let is_orphan = before.partitioned(partition).is_some_and(|parent| dropped.contains(&parent.id));
-            if release(pending, (partition, index_id), (&**root, above), is_orphan)? {
+            if release(pending, partition, index_id, &**root, above, is_orphan)? {
                 dropped.push(partition);
             }
         }
     }
     for (root, above) in roots.iter().copied() {
         let comment = notes(&before, root, oids::index(root, above)).pop().map(|(_, text)| text);
-        renew(place, pending, (root.id, above), comment.as_deref()).await?;
+        renew(place, pending, root.id, above, comment.as_deref()).await?;
     }
     members.into_iter().filter(|_| !roots.is_empty()).try_for_each(|table| object::follow(pending, table))
 }
@@ -102,8 +102,10 @@ fn options(table: &TableDescriptor, id: u32) -> Option<(Vec<[bool; 2]>, Vec<Stri
 /// one below it. Returns whether it was dropped.
 fn release(
     pending: &mut PendingDdl,
-    (partition, index_id): (u32, u32),
-    (root, above): (&TableDescriptor, u32),
+    partition: u32,
+    index_id: u32,
+    root: &TableDescriptor,
+    above: u32,
     is_orphan: bool,
 ) -> SqlResult<bool> {
     let (catalog, table) = (Arc::clone(&pending.catalog), current(pending, partition)?);
@@ -148,7 +150,8 @@ fn release(
 fn renew<'a>(
     place: DdlScope<'a>,
     pending: &'a mut PendingDdl,
-    (parent, above): (u32, u32),
+    parent: u32,
+    above: u32,
     comment: Option<&'a str>,
 ) -> BoxFuture<'a, SqlResult<()>> {
     Box::pin(async move {
@@ -170,7 +173,7 @@ fn renew<'a>(
                     (Address::relation(oids::index(&table, index_id)), place.gateway.new_ids(1).await?);
                 comment::put(pending, note, (subject, Securable::table(&table)), text.to_owned())?;
             }
-            renew(place, pending, (id, index_id), comment).await?;
+            renew(place, pending, id, index_id, comment).await?;
         }
         if parent.annotation(AnnotationKind::IncompleteIndex, above).is_some() {
             let parent = current(pending, parent.id)?;

@@ -200,7 +200,7 @@ pub async fn add(
     new.indexes.push(index.clone());
     new.version += 1;
     let codec = IndexCodec::new(&new, &index);
-    fill_in(gateway, pending, (table, new), codec, transaction).await
+    fill_in(gateway, pending, table, new, codec, transaction).await
 }
 
 /// Runs CREATE INDEX. Returns a notice for the client, for example if IF NOT EXISTS skips the statement.
@@ -238,7 +238,7 @@ pub async fn create(
             Some(name) => Err(store::duplicate_relation(&name)),
             None => {
                 let id = gateway.new_ids(1).await?;
-                expression_index::create(gateway, pending, &table, (create, id), transaction).await
+                expression_index::create(gateway, pending, &table, create, id, transaction).await
             }
         };
     }
@@ -261,10 +261,10 @@ pub async fn create(
             table.indexes.push(index.clone());
             table.family.annotations.clone_from(&new.family.annotations);
         };
-        build_concurrently(gateway, &table, (index.id, &push), (create, transaction)).await?;
+        build_concurrently(gateway, &table, index.id, &push, create, transaction).await?;
     } else {
         let codec = IndexCodec::new(&new, &index);
-        fill_in(gateway, pending, (&table, new), codec, transaction).await?;
+        fill_in(gateway, pending, &table, new, codec, transaction).await?;
     }
     Ok(None)
 }
@@ -326,7 +326,8 @@ fn build_descriptor(
 pub async fn fill_in(
     gateway: &Arc<Gateway>,
     pending: &mut PendingDdl,
-    (table, new): (&Table, TableDescriptor),
+    table: &Table,
+    new: TableDescriptor,
     codec: IndexCodec,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
@@ -341,11 +342,11 @@ pub async fn fill_in(
     let filled = transaction.guard.run(async {
         transaction.backend.begins_progress("CREATE INDEX", table.id, index.id);
         if let Some(older @ (_, at)) = transaction.txn.as_ref().zip(snapshot)
-            && backfill::load_at((gateway, &reader), older, &new, &codec, transaction).await?
+            && backfill::load_at(gateway, &reader, older, &new, &codec, transaction).await?
         {
             return validate::unique(gateway, &new, &index).await.map(|()| at);
         }
-        let has_entries = backfill::load((gateway, &reader), &new, codec, transaction).await?;
+        let has_entries = backfill::load(gateway, &reader, &new, codec, transaction).await?;
         // `at` is the timestamp from which snapshots may use the index. Skip the request to PD for an empty index in a
         // single-statement transaction: `reader` began after the table was locked, so its timestamp will do.
         let at =
@@ -386,8 +387,10 @@ pub fn set_state(table: &mut TableDescriptor, id: u32, public: bool, only_pruned
 pub async fn build_concurrently(
     gateway: &Arc<Gateway>,
     table: &Table,
-    (index, push): (u32, &(dyn Fn(&mut TableDescriptor) + Sync)),
-    (create, transaction): (&CreateIndex, &DdlTransaction<'_>),
+    index: u32,
+    push: &(dyn Fn(&mut TableDescriptor) + Sync),
+    create: &CreateIndex,
+    transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
     let add = |table: &mut TableDescriptor| {
         push(table);

@@ -20,7 +20,8 @@ use crate::PendingDdl;
 pub(crate) async fn run(
     gateway: &Gateway,
     pending: &mut PendingDdl,
-    (parsed, statement): (&pg::ParsedStatement, OperatorClassStatement),
+    parsed: &pg::ParsedStatement,
+    statement: OperatorClassStatement,
     session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<()> {
     let before = Arc::clone(&pending.catalog);

@@ -279,7 +279,7 @@ impl TableCheck<'_> {
         let (catalog, reader, child) = (self.catalog, self.reader, &self.target.table);
         for key in &child.foreign_keys {
             let Some(parent) = catalog.by_id(key.parent).filter(|_| key.validated) else { continue };
-            for values in orphans(|storage_id| reader.txn(storage_id), catalog, (child, parent), key, rows).await? {
+            for values in orphans(|storage_id| reader.txn(storage_id), catalog, child, parent, key, rows).await? {
                 let detail = orphan(child, parent, key, &values).detail.clone().unwrap_or_default();
                 self.report(FaultKind::ForeignKey, Some(&key.name), detail);
             }

@@ -122,7 +122,7 @@ pub async fn alter(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterD
     };
     if let Some(change) = &checked {
         for column in columns(&pending.catalog, old.id).collect::<Vec<_>>() {
-            check_rows(place, &pending.catalog, column, (&old, change)).await?;
+            check_rows(place, &pending.catalog, column, &old, change).await?;
         }
     }
     pending.put_object(Arc::new(ObjectDescriptor {
@@ -141,7 +141,8 @@ async fn check_rows(
     place: DdlScope<'_>,
     catalog: &CatalogSnapshot,
     (table, at): (&Table, usize),
-    (domain, change): (&Object, &DomainChange),
+    domain: &Object,
+    change: &DomainChange,
 ) -> SqlResult<()> {
     let (condition, state, found) = match change {
         DomainChange::NotNull(true) => ("num_nulls(value) = 0", SqlState::NOT_NULL_VIOLATION, "null values"),

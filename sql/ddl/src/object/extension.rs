@@ -35,7 +35,7 @@ pub async fn run(
         Statement::Create(create) => self::create(gateway, pending, &create, session_snapshot).await,
         Statement::Drop { .. } => Err(SqlError::internal("DROP EXTENSION is a request to drop")),
         Statement::Update { name, version } => {
-            update(gateway, pending, (&name, version.as_deref()), session_snapshot).await
+            update(gateway, pending, &name, version.as_deref(), session_snapshot).await
         }
         // Old dumps contain COMMENT ON EXTENSION plpgsql. Accept and ignore it.
         Statement::Comment { name, .. } if name == LANGUAGE => Ok(Vec::new()),
@@ -141,7 +141,7 @@ async fn create(
         is_bound: false,
         properties: None,
     };
-    add_members(pending, &object, (id + 1, &statements), session_snapshot)?;
+    add_members(pending, &object, id + 1, &statements, session_snapshot)?;
     pending.put_object(Arc::new(object));
     Ok(Vec::new())
 }
@@ -150,7 +150,8 @@ async fn create(
 async fn update(
     gateway: &Gateway,
     pending: &mut PendingDdl,
-    (name, version): (&str, Option<&str>),
+    name: &str,
+    version: Option<&str>,
     session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
     let (object, extension) = resolve(&pending.catalog, name)?;
@@ -165,7 +166,7 @@ async fn update(
         return Ok(vec![notice(SqlState::SUCCESS, message)]);
     }
     let first_id = gateway.new_ids(missing.len() as u32).await?;
-    add_members(pending, &object, (first_id, &missing), session_snapshot)?;
+    add_members(pending, &object, first_id, &missing, session_snapshot)?;
     // The new version makes concurrent updates of the extension conflict.
     pending.put_object(Arc::new(ObjectDescriptor { version: object.version + 1, ..(*object).clone() }));
     Ok(Vec::new())
@@ -175,7 +176,8 @@ async fn update(
 fn add_members(
     pending: &mut PendingDdl,
     extension: &ObjectDescriptor,
-    (first_id, statements): (u32, &[pg::ParsedStatement]),
+    first_id: u32,
+    statements: &[pg::ParsedStatement],
     session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<()> {
     let mut names = Arc::unwrap_or_clone(analyzer_catalog::for_definition(

@@ -77,7 +77,7 @@ pub async fn define(
         return extension::run(gateway, pending, statement, session_snapshot).await;
     }
     if let Some(statement) = pg::OperatorClassStatement::of(&parsed) {
-        return crate::index::operator_class::run(gateway, pending, (&parsed, statement), session_snapshot)
+        return crate::index::operator_class::run(gateway, pending, &parsed, statement, session_snapshot)
             .await
             .map(|()| Vec::new());
     }
@@ -129,11 +129,11 @@ pub async fn define(
         // its side effects on other objects, such as renaming an array type.
         Some(created) => {
             let empty = ObjectDescriptor::new(id, created, Vec::new(), session_snapshot.schemas.clone());
-            let (new, bound) = with_statement(empty, (parsed.text(), session_snapshot), [&before, &names])?;
+            let (new, bound) = with_statement(empty, parsed.text(), session_snapshot, [&before, &names])?;
             pending.put_object(new);
             bound.iter().try_for_each(|bound| pending.catalog.check_bound(id, bound))?;
         }
-        None => change_objects(pending, &defined.changed, (&parsed, session_snapshot), [&before, &names])?,
+        None => change_objects(pending, &defined.changed, &parsed, session_snapshot, [&before, &names])?,
     }
     check_remade(&pending.catalog, defined.changed.iter().copied().chain([id]))?;
     let mut written = defined.changed.iter().filter(|_| parsed.replaces()).chain([&id]);
@@ -171,7 +171,8 @@ fn restore_public(pending: &mut PendingDdl) {
 /// after the statement.
 fn with_statement(
     object: ObjectDescriptor,
-    (text, session_snapshot): (&str, &pg::SessionSnapshot),
+    text: &str,
+    session_snapshot: &pg::SessionSnapshot,
     names: [&pg::AnalyzerCatalog; 2],
 ) -> SqlResult<(Object, Option<BoundObject>)> {
     if object.is_bindable() {
@@ -193,7 +194,8 @@ fn with_statement(
 fn change_objects(
     pending: &mut PendingDdl,
     changed: &[u32],
-    (parsed, session_snapshot): (&pg::ParsedStatement, &pg::SessionSnapshot),
+    parsed: &pg::ParsedStatement,
+    session_snapshot: &pg::SessionSnapshot,
     names: [&pg::AnalyzerCatalog; 2],
 ) -> SqlResult<()> {
     let (catalog, mut objects, mut bindings) = (Arc::clone(&pending.catalog), Vec::new(), Vec::new());
@@ -202,7 +204,7 @@ fn change_objects(
         if parsed.replaces() {
             (next.statements, next.path) = (Vec::new(), session_snapshot.schemas.clone());
         }
-        let (new, bound) = with_statement(next, (parsed.text(), session_snapshot), names)?;
+        let (new, bound) = with_statement(next, parsed.text(), session_snapshot, names)?;
         objects.push(new);
         bindings.extend(bound.map(|bound| (old.id, bound)));
     }

@@ -101,7 +101,7 @@ impl AlterStoredType {
         };
         if self.label.is_none() {
             catalog::user_types::learn(&pending.catalog);
-            crate::table::typed_table::propagate_type_change(place, pending, (before, changed), self.cascade).await?;
+            crate::table::typed_table::propagate_type_change(place, pending, before, changed, self.cascade).await?;
         }
         let change = match &self.label {
             Some(label) => ValueChange::Label(label.clone()),

@@ -35,7 +35,8 @@ fn wrong_state(message: String) -> SqlError {
 pub async fn run(
     place: DdlScope<'_>,
     pending: &mut PendingDdl,
-    (table, partition): (&Table, &Table),
+    table: &Table,
+    partition: &Table,
     mode: DetachMode,
 ) -> SqlResult<()> {
     check_state(&pending.catalog, table, partition, mode)?;
@@ -146,7 +147,7 @@ async fn check_unreferenced(
     for (child, key) in catalog.keys_on(table) {
         let Some(parent) = catalog.by_id(key.parent) else { continue };
         if let Some(values) =
-            validate::first_orphan((place.gateway, place.transaction), catalog, (child, parent), key).await?
+            validate::first_orphan((place.gateway, place.transaction), catalog, child, parent, key).await?
         {
             let (child, key) = catalog.declared_key(child, key);
             let key =

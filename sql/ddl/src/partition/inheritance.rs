@@ -161,7 +161,8 @@ pub fn check_descendants(catalog: &CatalogSnapshot, table: &TableDescriptor, ope
 pub fn followed(
     catalog: &CatalogSnapshot,
     operation: &AlterAction,
-    (before, now): (&TableDescriptor, &TableDescriptor),
+    before: &TableDescriptor,
+    now: &TableDescriptor,
     heir: &TableDescriptor,
 ) -> SqlResult<Option<AlterAction>> {
     use pg::ddl::AlterAction::{
@@ -186,7 +187,7 @@ pub fn followed(
         AlterColumn(_, SetType { .. } | SetDefault(_) | DropDefault | SetNotNull | DropNotNull)
         | RenameColumn { .. }
         | AlterAction::Hint(_) => Some(operation.clone()),
-        AddConstraint { constraint, not_valid } => inherited_constraint(constraint.clone(), (before, now), heir)
+        AddConstraint { constraint, not_valid } => inherited_constraint(constraint.clone(), before, now, heir)
             .map(|constraint| AddConstraint { constraint, not_valid: *not_valid }),
         DropConstraint { name, .. } if !is_partitioned && keeps_check(catalog, heir, name) => None,
         DropConstraint { name, cascade, .. } => {
@@ -204,7 +205,8 @@ pub fn followed(
 /// inherit the constraint or already has it.
 fn inherited_constraint(
     mut constraint: Constraint,
-    (before, now): (&TableDescriptor, &TableDescriptor),
+    before: &TableDescriptor,
+    now: &TableDescriptor,
     heir: &TableDescriptor,
 ) -> Option<Constraint> {
     let lacks = |table: &TableDescriptor, name: &str| table.checks.iter().all(|candidate| candidate.name != name);
@@ -219,7 +221,7 @@ fn inherited_constraint(
         Constraint::ForeignKey(key) => {
             let new = now.foreign_keys.last()?;
             let alike = |table: &TableDescriptor| {
-                table.foreign_keys.iter().filter(|foreign_key| foreign_key.is_like((table, now), new)).count()
+                table.foreign_keys.iter().filter(|foreign_key| foreign_key.is_like(table, now, new)).count()
             };
             if alike(heir) >= alike(now) {
                 return None;
@@ -238,7 +240,7 @@ fn own_name(parent: &TableDescriptor, name: &str, heir: &TableDescriptor) -> Opt
     parent.family.partitioned_by.as_ref()?;
 
     if let Some(key) = parent.foreign_keys.iter().find(|key| key.name == name) {
-        let alike = heir.foreign_keys.iter().filter(|foreign_key| foreign_key.is_like((heir, parent), key));
+        let alike = heir.foreign_keys.iter().filter(|foreign_key| foreign_key.is_like(heir, parent, key));
         return alike.min_by_key(|check| check.name != name).map(|check| check.name.clone());
     }
     None
@@ -316,7 +318,8 @@ pub fn leave_to_children(pending: &mut PendingDdl, table: &Table, operation: &Al
 /// `before` is the catalog before the change, and `changed` has the ids of the ancestor and of its descendants.
 pub fn merge(
     pending: &mut PendingDdl,
-    (before, changed): (&CatalogSnapshot, &[u32]),
+    before: &CatalogSnapshot,
+    changed: &[u32],
     operation: &AlterAction,
     heir: &Table,
 ) -> Vec<SqlError> {

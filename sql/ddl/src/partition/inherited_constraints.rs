@@ -52,7 +52,8 @@ pub fn check(catalog: &CatalogSnapshot, child: &TableDescriptor, parent: &TableD
 pub fn check_added(
     catalog: &CatalogSnapshot,
     child: &TableDescriptor,
-    (before, parent): (&TableDescriptor, &TableDescriptor),
+    before: &TableDescriptor,
+    parent: &TableDescriptor,
 ) -> SqlResult<()> {
     let is_new = |check: &&CheckDescriptor| !check.no_inherit && before.checks.iter().all(|old| old.id != check.id);
     for inherited in parent.checks.iter().filter(is_new) {
@@ -123,7 +124,7 @@ pub fn check_between_parents(
             let name = &column.name;
             let Some(earlier_column) = earlier.position(name).map(|at| &earlier.columns[at]) else { continue };
             let is_overridden = columns.iter().any(|candidate| candidate.name == *name && candidate.value.is_some());
-            if !is_overridden && values_conflict(catalog, (earlier, earlier_column), (later, column))? {
+            if !is_overridden && values_conflict(catalog, earlier, earlier_column, later, column)? {
                 let conflict = |description: &str| {
                     SqlError::new(SqlState("42611"), format!("column \"{name}\" inherits conflicting {description}"))
                 };
@@ -142,8 +143,10 @@ pub fn check_between_parents(
 /// Returns whether both columns have a default or a generation expression, and these differ.
 fn values_conflict(
     catalog: &CatalogSnapshot,
-    (table, column): (&TableDescriptor, &ColumnDescriptor),
-    (other_table, other): (&TableDescriptor, &ColumnDescriptor),
+    table: &TableDescriptor,
+    column: &ColumnDescriptor,
+    other_table: &TableDescriptor,
+    other: &ColumnDescriptor,
 ) -> SqlResult<bool> {
     match [column, other].map(|column| column.generated.as_deref().or(column.default.as_deref())) {
         [Some(_), Some(_)] if column.sequence.or(other.sequence).is_some() => Ok(column.sequence != other.sequence),

@@ -91,14 +91,14 @@ pub async fn create(
             let checks = Vec::from_iter(create.constraints.iter().filter_map(check_name).cloned());
             table = inheritance::keep_local(pending, &table, &columns, &checks);
         }
-        Box::pin(enter(place, pending, (&table, true), &parents, create.bound.as_deref())).await?;
+        Box::pin(enter(place, pending, &table, true, &parents, create.bound.as_deref())).await?;
     }
     let declared = (table.id, &whole.constraints[..]);
     Box::pin(crate::constraint::exclusion::add_declared(place.gateway, pending, declared, place.transaction)).await?;
     let notices = Box::pin(create_indexes(place, pending, &all.indexes)).await?;
     if let (Some(parent), Some(_)) = (parents.first(), &create.bound) {
         let occasion = partition_index::IndexCloneReason::NewPartition;
-        Box::pin(partition_index::inherit(place, pending, (table.id, parent.id), occasion)).await?;
+        Box::pin(partition_index::inherit(place, pending, table.id, parent.id, occasion)).await?;
     }
     Ok(notices)
 }
@@ -329,8 +329,7 @@ fn checked_key(pending: &PendingDdl, table: &TableDescriptor) -> SqlResult<Strin
             catalog.check_no_user_default("hash", expr.ty)?;
         }
     }
-    let key =
-        names.deparsing_aliases(None)?.shown(DefinitionFunction::PartitionKey, oids::of(table.id), (&[], false))?;
+    let key = names.deparsing_aliases(None)?.shown(DefinitionFunction::PartitionKey, oids::of(table.id), &[], false)?;
     key.ok_or_else(|| SqlError::internal("a partitioned table has no partition key"))
 }
 
@@ -347,7 +346,8 @@ pub fn check_keys(pending: &PendingDdl, table: u32) -> SqlResult<()> {
 async fn enter(
     place: DdlScope<'_>,
     pending: &mut PendingDdl,
-    (table, is_new): (&Table, bool),
+    table: &Table,
+    is_new: bool,
     parents: &[Table],
     bound: Option<&str>,
 ) -> SqlResult<()> {
@@ -509,7 +509,8 @@ pub(crate) fn check_partitioned(table: &Table) -> SqlResult<()> {
 pub async fn attach(
     place: DdlScope<'_>,
     pending: &mut PendingDdl,
-    (table, partition): (&Table, &Table),
+    table: &Table,
+    partition: &Table,
     bound: &str,
 ) -> SqlResult<()> {
     check_partitioned(table)?;
@@ -523,16 +524,16 @@ pub async fn attach(
         }
         _ => check_attachable(pending, partition, table),
     }?;
-    enter(place, pending, (partition, false), std::slice::from_ref(table), Some(bound)).await?;
+    enter(place, pending, partition, false, std::slice::from_ref(table), Some(bound)).await?;
     let occasion = partition_index::IndexCloneReason::Attach;
-    Box::pin(partition_index::inherit(place, pending, (partition.id, table.id), occasion)).await?;
+    Box::pin(partition_index::inherit(place, pending, partition.id, table.id, occasion)).await?;
     for member in Vec::from_iter(pending.catalog.descendants(partition.id).into_iter().cloned()) {
         let now = |pending: &PendingDdl| pending.catalog.by_id(member.id).unwrap_or(&member).clone();
         check_keys(pending, member.id)?;
         analyzer_catalog::around(&member, &pending.catalog)?;
         for key in &table.foreign_keys {
             let member = now(pending);
-            foreign_key::inherit(place.gateway, pending, (&member, table), key, place.transaction).await?;
+            foreign_key::inherit(place.gateway, pending, &member, table, key, place.transaction).await?;
         }
     }
     Ok(())
@@ -585,7 +586,7 @@ pub async fn inherit(place: DdlScope<'_>, pending: &mut PendingDdl, table: &Tabl
     let checks =
         table.checks.iter().map(|check| check.name.clone()).filter(|name| catalog.parents_with_check(table, name) == 0);
     let table = inheritance::keep_local(pending, table, &Vec::from_iter(columns), &Vec::from_iter(checks));
-    enter(place, pending, (&table, false), std::slice::from_ref(parent), None).await
+    enter(place, pending, &table, false, std::slice::from_ref(parent), None).await
 }
 
 /// Runs ALTER TABLE … NO INHERIT.

@@ -115,7 +115,7 @@ pub(crate) fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: 
             let message = format!("cannot drop inherited constraint \"{name}\" of relation \"{}\"", table.name);
             SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message)
         }
-        AlterAction::AlterConstraint(..) => foreign_key::not_alterable((table, name), (table, key)),
+        AlterAction::AlterConstraint(..) => foreign_key::not_alterable(table, name, (table, key)),
         _ => SqlError::unsupported("renaming the constraint that a foreign key has for one referenced partition"),
     })
 }

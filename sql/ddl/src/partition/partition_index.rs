@@ -166,7 +166,7 @@ pub(crate) fn extend<'a>(
             }
             for above in added.clone() {
                 let is_valid =
-                    !only && provide(place, pending, (id, before.id), above, IndexCloneReason::NewIndex).await?;
+                    !only && provide(place, pending, id, before.id, above, IndexCloneReason::NewIndex).await?;
                 if !is_valid && is_recorded && !incomplete.contains(&above) {
                     incomplete.push(above);
                 }
@@ -184,7 +184,8 @@ pub(crate) fn extend<'a>(
 pub(crate) async fn inherit(
     place: DdlScope<'_>,
     pending: &mut PendingDdl,
-    (table, parent): (u32, u32),
+    table: u32,
+    parent: u32,
     occasion: IndexCloneReason,
 ) -> SqlResult<()> {
     if is_recorded(place).await? {
@@ -193,7 +194,7 @@ pub(crate) async fn inherit(
     }
     let indexes = current(pending, parent)?.index_ids();
     for above in indexes {
-        provide(place, pending, (table, parent), above, occasion).await?;
+        provide(place, pending, table, parent, above, occasion).await?;
     }
     Ok(())
 }
@@ -203,7 +204,8 @@ pub(crate) async fn inherit(
 async fn provide(
     place: DdlScope<'_>,
     pending: &mut PendingDdl,
-    (table, parent): (u32, u32),
+    table: u32,
+    parent: u32,
     above: u32,
     occasion: IndexCloneReason,
 ) -> SqlResult<bool> {
@@ -271,7 +273,7 @@ pub(crate) async fn copy(
     let key = definition::keys(&original).next();
     if let Some(mut key) = key {
         key.name.clone_from(&name);
-        constraint::add(place.gateway, pending, table, &Constraint::Key(key), (false, place.transaction)).await?;
+        constraint::add(place.gateway, pending, table, &Constraint::Key(key), false, place.transaction).await?;
     }
     let statements = definition::indexes(&original, &RelationName::qualified(&table.schema, &table.name))?;
     for mut statement in statements {

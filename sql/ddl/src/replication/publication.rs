@@ -43,7 +43,7 @@ pub async fn run(
 ) -> SqlResult<Vec<SqlError>> {
     let catalog = Arc::clone(&pending.catalog);
     if let PublicationAction::Create(members, parameters) = &statement.action {
-        return create(gateway, pending, statement, (members.as_ref(), *parameters)).await.map(|()| Vec::new());
+        return create(gateway, pending, statement, members.as_ref(), *parameters).await.map(|()| Vec::new());
     }
     let object = catalog.unqualified(Class::Publication, &statement.name)?;
     Securable::object(object).iter().try_for_each(|found| catalog.check_owner(found))?;
@@ -66,7 +66,7 @@ pub async fn run(
         }
         PublicationAction::Add(members) | PublicationAction::Set(members) => {
             check_members(&catalog, object, members, true)?;
-            put_members(gateway, pending, (object, members), statement).await?;
+            put_members(gateway, pending, object, members, statement).await?;
         }
     }
     // Each change makes a new version of the publication, so that two concurrent ones conflict.
@@ -84,7 +84,8 @@ async fn create(
     gateway: &Gateway,
     pending: &mut PendingDdl,
     statement: &PublicationStatement,
-    (members, parameters): (Option<&MemberList>, PublicationParameters),
+    members: Option<&MemberList>,
+    parameters: PublicationParameters,
 ) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     catalog.check(&catalog.own_database(), acl::CREATE)?;
@@ -103,7 +104,7 @@ async fn create(
         Arc::new(ObjectDescriptor::with_properties(id, ObjectKind::Publication, statement.name.clone(), properties));
     pending.put_object(Arc::clone(&object));
     if let Some(members) = members {
-        put_members(gateway, pending, (&object, members), statement).await?;
+        put_members(gateway, pending, &object, members, statement).await?;
     }
     Ok(())
 }
@@ -241,11 +242,12 @@ fn drop_members(pending: &mut PendingDdl, publication: &Object, members: &Member
 async fn put_members(
     gateway: &Gateway,
     pending: &mut PendingDdl,
-    (publication, members): (&Object, &MemberList),
+    publication: &Object,
+    members: &MemberList,
     statement: &PublicationStatement,
 ) -> SqlResult<()> {
     let replaces = matches!(statement.action, PublicationAction::Set(_));
-    let (catalog, mut new) = (Arc::clone(&pending.catalog), new_members(pending, (publication, members), statement)?);
+    let (catalog, mut new) = (Arc::clone(&pending.catalog), new_members(pending, publication, members, statement)?);
     for old in catalog.users_of(publication.id) {
         let is_same = |object: &ObjectDescriptor| (&object.tables, &object.schema) == (&old.tables, &old.schema);
         match new.iter().position(is_same) {
@@ -277,7 +279,8 @@ async fn put_members(
 /// Checks the tables and schemas that a statement lists, and returns their objects, which have no ids yet.
 fn new_members(
     pending: &PendingDdl,
-    (publication, members): (&Object, &MemberList),
+    publication: &Object,
+    members: &MemberList,
     statement: &PublicationStatement,
 ) -> SqlResult<Vec<ObjectDescriptor>> {
     let (catalog, mut new) = (&*pending.catalog, Vec::new());

@@ -41,7 +41,8 @@ fn identity_sequence(pending: &PendingDdl, table: &Table, at: usize) -> SqlResul
 pub(crate) async fn set_identity(
     gateway: &Gateway,
     pending: &mut PendingDdl,
-    (table, at): (&Table, usize),
+    table: &Table,
+    at: usize,
     options: &SequenceOptions,
 ) -> SqlResult<()> {
     let drawn = identity_sequence(pending, table, at)?;
@@ -76,7 +77,8 @@ pub(crate) fn drop_expression(
     pending: &mut PendingDdl,
     table: &Table,
     name: &str,
-    (if_exists, only): (bool, bool),
+    if_exists: bool,
+    only: bool,
 ) -> SqlResult<Option<SqlError>> {
     let catalog = Arc::clone(&pending.catalog);
     if table.columns[table.place_of(name)?].generated.is_none() {
@@ -113,7 +115,7 @@ pub(crate) fn set_deferral(pending: &mut PendingDdl, table: &Table, name: &str, 
     };
     let key = match table.foreign_keys.iter().find(|key| key.name == name) {
         Some(key) if pending.catalog.inherited_key(table, key).is_none() => key,
-        Some(key) => return Err(foreign_key::not_alterable((table, name), pending.catalog.declared_key(table, key))),
+        Some(key) => return Err(foreign_key::not_alterable(table, name, pending.catalog.declared_key(table, key))),
         None if table.has_constraint(name) => {
             return refused(SqlState::WRONG_OBJECT_TYPE, "is not a foreign key constraint");
         }
@@ -124,7 +126,7 @@ pub(crate) fn set_deferral(pending: &mut PendingDdl, table: &Table, name: &str, 
         let foreign_key = new
             .foreign_keys
             .iter_mut()
-            .filter(|foreign_key| foreign_key.is_like((&member, table), key))
+            .filter(|foreign_key| foreign_key.is_like(&member, table, key))
             .min_by_key(|foreign_key| foreign_key.name != name);
         foreign_key.into_iter().for_each(|foreign_key| foreign_key.deferral = deferral);
         pending.put(Arc::new(new));
@@ -136,7 +138,8 @@ pub(crate) fn set_deferral(pending: &mut PendingDdl, table: &Table, name: &str, 
 pub(crate) fn switch_triggers(
     pending: &mut PendingDdl,
     table: &Table,
-    (which, verb): (&TriggerSelection, &str),
+    which: &TriggerSelection,
+    verb: &str,
     only: bool,
 ) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);

@@ -80,9 +80,9 @@ impl AlterScope<'_> {
                     Box::pin(crate::drop::run(gateway, pending, dropped_by(table, operation)?, transaction)).await?
             }
             A::AddConstraint { constraint, not_valid } => {
-                constraint::add(gateway, pending, table, constraint, (*not_valid, transaction)).await?
+                constraint::add(gateway, pending, table, constraint, *not_valid, transaction).await?
             }
-            A::ValidateConstraint(name) => constraint::validate(gateway, pending, table, (name, transaction)).await?,
+            A::ValidateConstraint(name) => constraint::validate(gateway, pending, table, name, transaction).await?,
             A::AlterConstraint(name, deferral) => action::set_deferral(pending, table, name, *deferral)?,
             A::AddColumn { column, .. } => self.add_column(pending, table, column).await?,
             A::AlterColumn(name, action) => notices.extend(self.alter_column(pending, table, name, action).await?),
@@ -100,19 +100,19 @@ impl AlterScope<'_> {
                 notices.extend(owner::alter(pending, &Securable::table(table), roles::resolve(&catalog, to)?)?)
             }
             A::Attach(other, bound) => {
-                Box::pin(partition::attach(place, pending, (table, catalog.relation(other)?), bound)).await?
+                Box::pin(partition::attach(place, pending, table, catalog.relation(other)?, bound)).await?
             }
             A::AttachIndex(_) => return Err(SqlError::internal("an index is attached to a table")),
             A::Detach { partition, mode } => {
                 crate::partition::check_partitioned(table)?;
-                Box::pin(crate::partition::detach::run(place, pending, (table, catalog.relation(partition)?), *mode))
+                Box::pin(crate::partition::detach::run(place, pending, table, catalog.relation(partition)?, *mode))
                     .await?
             }
             A::Inherit(parent) => partition::inherit(place, pending, table, catalog.relation(parent)?).await?,
             A::NoInherit(parent) => partition::disinherit(pending, table, catalog.relation(parent)?)?,
             A::OfType(of) => super::typed_table::set_type(pending, table, of.as_ref())?,
             A::SwitchRule(name, state) => action::switch_rule(pending, table, name, *state)?,
-            A::SwitchTriggers(which, verb) => action::switch_triggers(pending, table, (which, verb), only)?,
+            A::SwitchTriggers(which, verb) => action::switch_triggers(pending, table, which, verb, only)?,
             A::Hint(hint) => set_hint(pending, table, hint)?,
         }
         if matches!(
@@ -311,15 +311,15 @@ impl AlterScope<'_> {
             }
             ColumnAction::SetType { type_name, collation, using } => {
                 let using = using.as_ref().map(|using| using.text.as_str());
-                self.set_type(pending, table, at, (type_name, collation.as_ref(), using)).await?;
+                self.set_type(pending, table, at, type_name, collation.as_ref(), using).await?;
                 new = foreign_key::next(pending.catalog.by_id(table.id).unwrap_or(table));
             }
             ColumnAction::SetIdentity(options) => {
-                return action::set_identity(self.gateway, pending, (table, at), options).await.map(|()| None);
+                return action::set_identity(self.gateway, pending, table, at, options).await.map(|()| None);
             }
             ColumnAction::DropIdentity { if_exists } => return action::drop_identity(pending, table, at, *if_exists),
             ColumnAction::DropExpression { if_exists } => {
-                return action::drop_expression(pending, table, name, (*if_exists, self.only));
+                return action::drop_expression(pending, table, name, *if_exists, self.only);
             }
             ColumnAction::AddIdentity(identity) => {
                 column::check_identity_type(column.column_type)?;
@@ -339,7 +339,9 @@ impl AlterScope<'_> {
         pending: &mut PendingDdl,
         table: &Table,
         at: usize,
-        (data_type, collate, using): (&TypeName, Option<&catalog::name::RelationName>, Option<&str>),
+        data_type: &TypeName,
+        collate: Option<&catalog::name::RelationName>,
+        using: Option<&str>,
     ) -> SqlResult<()> {
         let (from, to) = (table.columns[at].column_type, type_name::resolve(data_type, &pending.catalog)?);
         column::storable(&table.columns[at].name, to)?;
@@ -377,7 +379,7 @@ impl AlterScope<'_> {
         if indexed {
             column::indexable(&new.columns[at])?;
         }
-        let converted = conversion(pending, (&self.conversions.original(table), &mut new), at, using)?;
+        let converted = conversion(pending, &self.conversions.original(table), &mut new, at, using)?;
         crate::expressions::follow_type(pending, &mut new, at)?;
         new.checks.iter().try_for_each(|check| Expression::check(&check.expr, &new).map(drop))?;
         let keeps_rows = using.is_none()
@@ -421,7 +423,8 @@ fn set_hint(pending: &mut PendingDdl, table: &Table, hint: &pg::ddl::Hint) -> Sq
 /// default there. Fails with 42804 if there is no assignment cast for either.
 fn conversion(
     pending: &PendingDdl,
-    (table, new): (&Table, &mut TableDescriptor),
+    table: &Table,
+    new: &mut TableDescriptor,
     at: usize,
     using: Option<&str>,
 ) -> SqlResult<Expression> {

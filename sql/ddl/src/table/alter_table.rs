@@ -148,7 +148,7 @@ pub async fn run(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterTab
     };
     check_class(alter, &found)?;
     match table(&pending.catalog, alter).filter(|_| found.class != Class::Index).cloned() {
-        Some(table) => run_on(place, pending, (&table, alter.only), &alter.actions).await,
+        Some(table) => run_on(place, pending, &table, alter.only, &alter.actions).await,
         None => alter
             .actions
             .iter()
@@ -192,7 +192,8 @@ fn change_other(
 pub(crate) async fn run_on(
     place: DdlScope<'_>,
     pending: &mut PendingDdl,
-    (table, only): (&Table, bool),
+    table: &Table,
+    only: bool,
     actions: &[AlterAction],
 ) -> SqlResult<Vec<SqlError>> {
     let DdlScope { gateway, transaction, session_snapshot } = place;
@@ -236,7 +237,7 @@ pub(crate) async fn run_on(
                 .await?;
         }
     }
-    hide_missing_values(place, pending, &before, (table, only), actions);
+    hide_missing_values(place, pending, &before, table, only, actions);
     Ok(notices)
 }
 
@@ -245,7 +246,8 @@ fn hide_missing_values(
     place: DdlScope<'_>,
     pending: &mut PendingDdl,
     before: &CatalogSnapshot,
-    (table, only): (&Table, bool),
+    table: &Table,
+    only: bool,
     actions: &[AlterAction],
 ) {
     let catalog = Arc::clone(&pending.catalog);
@@ -333,9 +335,9 @@ async fn change_with_children(
     for heir in below {
         let (now, heir) = (pending.catalog.by_id(table.id).cloned(), pending.catalog.by_id(heir).cloned());
         let (Some(now), Some(heir)) = (now, heir) else { continue };
-        crate::partition::inherited_constraints::check_added(&pending.catalog, &heir, (table, &now))?;
-        notices.extend(inheritance::merge(pending, (&*before, &members[..]), action, &heir));
-        if let Some(action) = inheritance::followed(&pending.catalog, action, (table, &now), &heir)? {
+        crate::partition::inherited_constraints::check_added(&pending.catalog, &heir, table, &now)?;
+        notices.extend(inheritance::merge(pending, &*before, &members[..], action, &heir));
+        if let Some(action) = inheritance::followed(&pending.catalog, action, table, &now, &heir)? {
             notices.extend(Box::pin(altering.change(pending, &heir, &action)).await?);
         }
     }

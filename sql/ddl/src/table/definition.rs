@@ -179,7 +179,7 @@ pub fn part_comments(catalog: &CatalogSnapshot, like: &LikeClause, new: &Relatio
     if like.indexes {
         subjects.extend(copy.primary_key.iter().map(|name| (oids::primary_index(source), index(name))));
         subjects.extend(source.indexes.iter().filter_map(|old| {
-            let copied_index = copy.indexes.iter().find(|candidate| candidate.is_like((copy, source), old))?;
+            let copied_index = copy.indexes.iter().find(|candidate| candidate.is_like(copy, source, old))?;
             Some((oids::of(old.id), index(&copied_index.name)))
         }));
         subjects.extend(source.expression_indexes.iter().filter_map(|old| {

@@ -81,7 +81,7 @@ pub async fn run(
                 Some((query, columns)) => {
                     let columns = Vec::from_iter(columns.iter().map(|name| quoted(name)));
                     let columns = if columns.is_empty() { String::new() } else { format!("({})", columns.join(", ")) };
-                    keep(gateway, pending, (&table, &format!("{columns} AS {query}")), session_snapshot).await
+                    keep(gateway, pending, &table, &format!("{columns} AS {query}"), session_snapshot).await
                 }
                 None => Ok(Vec::new()),
             }
@@ -94,7 +94,8 @@ pub async fn run(
 async fn keep(
     gateway: &Gateway,
     pending: &mut PendingDdl,
-    (table, query): (&Table, &str),
+    table: &Table,
+    query: &str,
     session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
     let (schema, name) = (INFORMATION_SCHEMA, format!("{QUERY}{}", table.id));

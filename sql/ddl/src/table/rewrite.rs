@@ -152,7 +152,8 @@ pub async fn rewrite(
     let mappings = rewrite.mappings(old);
     transaction.backend.begins_progress("ALTER TABLE", old.id, 0);
     let mut copier = RowCopier::new(
-        (gateway, &transaction.backend),
+        gateway,
+        &transaction.backend,
         old,
         rewrite,
         transaction.settings.clone(),
@@ -170,7 +171,7 @@ pub async fn rewrite(
         }
         if copier.target.table.has_exclusion() {
             let txn = gateway.client().begin().await?;
-            crate::constraint::exclusion::validate(&txn, &pending.catalog, (&copier.target, None), transaction).await?;
+            crate::constraint::exclusion::validate(&txn, &pending.catalog, &copier.target, None, transaction).await?;
         }
         Ok(())
     };
@@ -206,7 +207,8 @@ pub(crate) struct RowCopier<'a> {
 
 impl<'a> RowCopier<'a> {
     pub(crate) fn new(
-        (gateway, backend): (&'a Gateway, &'a Backend),
+        gateway: &'a Gateway,
+        backend: &'a Backend,
         old: &'a TableDescriptor,
         rewrite: Rewrite,
         settings: FormatSettings,

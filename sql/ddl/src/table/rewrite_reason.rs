@@ -33,7 +33,7 @@ pub fn of(
         {
             DEFAULT_VALUE
         }
-        AlterAction::AlterColumn(name, change) if converts_values(catalog, (table, name.as_str()), change, is_utc) => {
+        AlterAction::AlterColumn(name, change) if converts_values(catalog, table, name.as_str(), change, is_utc) => {
             COLUMN_TYPE
         }
         _ => 0,
@@ -74,12 +74,7 @@ fn has_volatile_default(column_type: ColumnType, catalog: &CatalogSnapshot) -> b
             .is_ok_and(|default| default.is_volatile())
 }
 
-fn converts_values(
-    catalog: &CatalogSnapshot,
-    (table, name): (&Table, &str),
-    change: &ColumnAction,
-    is_utc: bool,
-) -> bool {
+fn converts_values(catalog: &CatalogSnapshot, table: &Table, name: &str, change: &ColumnAction, is_utc: bool) -> bool {
     let ColumnAction::SetType { type_name: written, using, .. } = change else { return false };
     let (Some(at), Ok(to)) = (table.position(name), type_name::resolve(written, catalog)) else { return false };
     let is_plain = using.as_ref().is_none_or(

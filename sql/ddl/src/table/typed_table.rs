@@ -146,7 +146,8 @@ pub(crate) fn locks(catalog: &CatalogSnapshot, type_id: u32) -> Vec<(u32, Mode)>
 pub(crate) async fn propagate_type_change(
     place: DdlScope<'_>,
     pending: &mut PendingDdl,
-    (before, old): (&CatalogSnapshot, &catalog::Object),
+    before: &CatalogSnapshot,
+    old: &catalog::Object,
     cascade: bool,
 ) -> SqlResult<()> {
     let tables = tables_of(&pending.catalog, old.id);
@@ -165,7 +166,7 @@ pub(crate) async fn propagate_type_change(
         // A table refuses changes of its columns while it has a type.
         let of_type = table.family.of_type().map(|oid| oid.to_string());
         let untyped = with_type(pending, &table, None);
-        Box::pin(alter_table::run_on(place, pending, (&untyped, false), &actions)).await?;
+        Box::pin(alter_table::run_on(place, pending, &untyped, false, &actions)).await?;
         with_type(pending, &table, of_type);
     }
     Ok(())

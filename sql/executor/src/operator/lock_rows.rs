@@ -132,12 +132,12 @@ impl LockRowsState {
                 return Err(concurrent_change());
             }
             let lock = request(table, session);
-            let version = execution.wait(lock_row(session, (member, &key), &lock, answer, &mut self.has_waited))?;
+            let version = execution.wait(lock_row(session, member, &key, &lock, answer, &mut self.has_waited))?;
             match version {
                 RowVersion::Unchanged => {}
                 RowVersion::Absent | RowVersion::SelfModified(_) => return Ok(false),
                 RowVersion::Updated(key, value) => {
-                    self.rows.replace(&node.input, &table.row, member, (&key, &value), execution)?;
+                    self.rows.replace(&node.input, &table.row, member, &key, &value, execution)?;
                     has_changed = true;
                 }
             }
@@ -150,7 +150,8 @@ impl LockRowsState {
 /// from a batched lock request, if there was one; no new request is then needed to lock it.
 async fn lock_row(
     session: &WriteSession,
-    (table, key): (&catalog::Table, &Bytes),
+    table: &catalog::Table,
+    key: &Bytes,
     lock: &RowLock,
     mut answer: Option<LockedRow>,
     has_waited: &mut bool,

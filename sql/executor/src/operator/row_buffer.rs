@@ -98,7 +98,8 @@ impl RowBuffer {
         input: &Node,
         identity: &RowIdentity,
         member: &Table,
-        (key, value): (&Bytes, &Bytes),
+        key: &Bytes,
+        value: &Bytes,
         execution: &mut Execution,
     ) -> SqlResult<()> {
         self.last.get_or_insert_with(|| execution.values(&input.output).cloned().collect());

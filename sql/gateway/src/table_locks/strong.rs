@@ -91,7 +91,7 @@ impl TableLocks {
         let (until, place) = (request.until(&*self.config.clock), txn.lock_place());
         let mut yields: BTreeMap<Timestamp, usize> = BTreeMap::new();
         loop {
-            let deadlock = match self.attempt((txn, entering), fence, (table, mode), (request, until)).await? {
+            let deadlock = match self.attempt(txn, entering, fence, table, mode, (request, until)).await? {
                 Attempt::Granted => return Ok(true),
                 Attempt::Unavailable => return Ok(false),
                 Attempt::Deadlock(deadlock) => deadlock,
@@ -113,9 +113,11 @@ impl TableLocks {
     /// undone.
     async fn attempt(
         self: &Arc<Self>,
-        (txn, entering): (&Txn, Txn),
+        txn: &Txn,
+        entering: Txn,
         fence: &SchemaFence,
-        (table, mode): (u32, Mode),
+        table: u32,
+        mode: Mode,
         (request, until): (&TableLockRequest, Option<Instant>),
     ) -> SqlResult<Attempt> {
         let lapses = self.catalog.lapses();
@@ -136,10 +138,10 @@ impl TableLocks {
         }
         let modes = self.modes(table).with(mode);
         let me = Holder { session: self.me, turn: self.state.lock().next_turn(), modes };
-        if !self.enter((table, early), me, mode, (request, until)).await? {
+        if !self.enter(table, early, me, mode, request, until).await? {
             return Ok(Attempt::Unavailable);
         }
-        match self.call_back(txn, (table, me), mode, (request, until)).await? {
+        match self.call_back(txn, table, me, mode, request, until).await? {
             Attempt::Granted => {}
             other => return Ok(other),
         }
@@ -158,10 +160,12 @@ impl TableLocks {
     /// an earlier read of that list, for the first attempt.
     async fn enter(
         &self,
-        (table, mut early): (u32, Option<(Txn, Vec<Holder>)>),
+        table: u32,
+        mut early: Option<(Txn, Vec<Holder>)>,
         me: Holder,
         mode: Mode,
-        (request, until): (&TableLockRequest, Option<Instant>),
+        request: &TableLockRequest,
+        until: Option<Instant>,
     ) -> SqlResult<bool> {
         let mut pause = FIRST_PAUSE;
         loop {
@@ -240,17 +244,19 @@ impl TableLocks {
     async fn call_back(
         &self,
         txn: &Txn,
-        (table, me): (u32, Holder),
+        table: u32,
+        me: Holder,
         mode: Mode,
-        (request, until): (&TableLockRequest, Option<Instant>),
+        request: &TableLockRequest,
+        until: Option<Instant>,
     ) -> SqlResult<Attempt> {
         let clock = &self.config.clock;
         let mut acknowledged = BTreeSet::new();
         let (mut poll_interval, mut in_the_way) = (FIRST_LOOK, Vec::new());
         loop {
             let began = clock.now();
-            let call_back = self.ask_gateways((table, me, mode), poll_interval, &mut acknowledged);
-            let round = match self.unless_ended(call_back, (txn, table, &in_the_way), (request, until)).await {
+            let call_back = self.ask_gateways(table, me, mode, poll_interval, &mut acknowledged);
+            let round = match self.unless_ended(call_back, txn, table, &in_the_way, request, until).await {
                 Ok(round) => round?,
                 Err(kv::Error::Deadlock(deadlock)) => return Ok(Attempt::Deadlock(deadlock)),
                 Err(error) => return Err(error.into()),
@@ -271,8 +277,11 @@ impl TableLocks {
     async fn unless_ended(
         &self,
         round: impl Future<Output = SqlResult<PollResult>>,
-        (txn, table, in_the_way): (&Txn, u32, &[Timestamp]),
-        (request, until): (&TableLockRequest, Option<Instant>),
+        txn: &Txn,
+        table: u32,
+        in_the_way: &[Timestamp],
+        request: &TableLockRequest,
+        until: Option<Instant>,
     ) -> Result<SqlResult<PollResult>, kv::Error> {
         let (clock, key) = (&self.config.clock, record::queue_key(table));
         let behind = async {
@@ -297,7 +306,9 @@ impl TableLocks {
 
     async fn ask_gateways(
         &self,
-        (table, me, mode): (u32, Holder, Mode),
+        table: u32,
+        me: Holder,
+        mode: Mode,
         poll_interval: std::time::Duration,
         acknowledged: &mut BTreeSet<u64>,
     ) -> SqlResult<PollResult> {

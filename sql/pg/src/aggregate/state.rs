@@ -76,7 +76,7 @@ impl State {
         match native.filter(|_| is_native) {
             Some(state) => Ok(state),
             None if row.transtype == oid::INTERNAL => Err(missing()),
-            None => Transition::new(row, declaration, (&types, result), is_moving, runtime).map(State::Transition),
+            None => Transition::new(row, declaration, &types, result, is_moving, runtime).map(State::Transition),
         }
     }
 

@@ -117,7 +117,7 @@ fn widen(number: &Numeric) -> Result<BigDecimal> {
 
 impl WideSums {
     /// Computes a statistic of `count` inputs: these, and others with this sum and this sum of squares.
-    fn result(&self, count: i64, (sum, squares): (&Numeric, &Numeric), statistic: Statistic) -> Result<Numeric> {
+    fn result(&self, count: i64, sum: &Numeric, squares: &Numeric, statistic: Statistic) -> Result<Numeric> {
         let total = &self.values + widen(sum)?;
         let numerator = (&self.squares + widen(squares)?) * BigDecimal::from(count) - &total * &total;
         if !numerator.is_positive() {
@@ -165,7 +165,7 @@ impl ExactVariance {
         Ok(match squares.sign() {
             _ if count <= i64::from(is_sample) => Value::Null,
             NumericSign::Positive if let Some(wide) = &self.wide => {
-                Value::Numeric(wide.result(count, (&self.values.total()?, &squares), statistic)?)
+                Value::Numeric(wide.result(count, &self.values.total()?, &squares, statistic)?)
             }
             NumericSign::Positive => {
                 Value::Numeric(Numeric::moment(count, &self.values.total()?, &squares, is_sample, is_deviation)?)

@@ -48,7 +48,8 @@ impl Transition {
     pub fn new(
         row: &AggregateRow,
         declaration: &ProcRow,
-        (arguments, result): (&[u32], u32),
+        arguments: &[u32],
+        result: u32,
         is_moving: bool,
         runtime: &Runtime<'_>,
     ) -> Result<Self> {

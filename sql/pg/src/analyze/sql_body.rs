@@ -46,7 +46,7 @@ impl SqlBody {
             return Ok(None);
         }
         let copy = RefCell::new(script(runtime, self.function)?);
-        let Some(text) = statement_with_casts(&copy, (self.function, at), types, runtime)? else { return Ok(None) };
+        let Some(text) = statement_with_casts(&copy, self.function, at, types, runtime)? else { return Ok(None) };
         let mut copy = copy.into_inner();
         copy.statements[at].0 = parse_tree(&text)?;
         Ok(Some(copy))
@@ -77,7 +77,8 @@ impl SqlBody {
 /// `None` if it needs none. That statement's tree in `script` is unusable afterwards.
 fn statement_with_casts(
     script: &RefCell<Script>,
-    (function, at): (u32, usize),
+    function: u32,
+    at: usize,
     types: &[u32],
     runtime: &Runtime<'_>,
 ) -> Result<Option<String>> {
@@ -106,7 +107,7 @@ pub(crate) fn validated_source(function: &Function, runtime: &Runtime<'_>) -> Re
     script.statements = parsed.iter().map(|statement| (statement.node.clone(), statement.text().to_owned())).collect();
     let script = RefCell::new(script);
     let written =
-        (0..parsed.len()).map(|at| statement_with_casts(&script, (function.oid, at), &function.argtypes, runtime));
+        (0..parsed.len()).map(|at| statement_with_casts(&script, function.oid, at, &function.argtypes, runtime));
     let written = written.collect::<Result<Vec<_>>>().map_err(|error| error.with_position(None))?;
     if written.iter().all(Option::is_none) {
         return Ok(corrected);
@@ -208,7 +209,8 @@ pub(crate) fn with_arguments(
     runtime: &Runtime<'_>,
     function: u32,
     text: &str,
-    (types, values): (&[u32], &[Value]),
+    types: &[u32],
+    values: &[Value],
 ) -> Result<String> {
     let Some(source) = utility_parameters::query_of(text).filter(|_| !values.is_empty()) else {
         return Ok(text.to_owned());

@@ -26,7 +26,8 @@ impl AnalyzerCatalog {
         let columns = [("last_value", oid::INT8), ("log_cnt", oid::INT8), ("is_called", oid::BOOL)];
         self.create_sequence(
             oid_of(id),
-            (namespace, name),
+            namespace,
+            name,
             columns.map(|(name, oid)| Column::new(name, oid, -1, 0)).into(),
         )?;
         self.record_relation_name(namespace, schema, name)
@@ -41,7 +42,7 @@ impl AnalyzerCatalog {
         columns: &[NewColumn],
         uniques: &[UniqueKey],
     ) -> Result<()> {
-        self.add(id, name, (columns, uniques), None)
+        self.add(id, name, columns, uniques, None)
     }
 
     /// Removes the table with this id, so that it can be added in its present form. A catalog from
@@ -67,14 +68,15 @@ impl AnalyzerCatalog {
         uniques: &[UniqueKey],
         by: &str,
     ) -> Result<()> {
-        self.add(id, name, (columns, uniques), Some(by))
+        self.add(id, name, columns, uniques, Some(by))
     }
 
     fn add(
         &mut self,
         id: u32,
         (schema, name): (&str, &str),
-        (columns, uniques): (&[NewColumn], &[UniqueKey]),
+        columns: &[NewColumn],
+        uniques: &[UniqueKey],
         by: Option<&str>,
     ) -> Result<()> {
         let namespace = self.namespace(schema)?;
@@ -96,7 +98,7 @@ impl AnalyzerCatalog {
         if by.is_some() || columns.iter().any(|column| column.generated.is_some()) {
             self.add_aliases(by.unwrap_or_default())?;
             let key = by.map(|by| self.with_schemas_of_classes(by));
-            let definition = self.definition((schema, name), columns, key.as_deref());
+            let definition = self.definition(schema, name, columns, key.as_deref());
             // The rupg library can keep a collation of the partition key only if no order but that of bytes is in play.
             let is_collated = self.collations.default.collator.is_some()
                 || self
@@ -175,12 +177,7 @@ impl AnalyzerCatalog {
     }
 
     /// Adds a CHECK constraint with this name, condition and oid to a table.
-    pub fn add_constraint(
-        &mut self,
-        (schema, table): (&str, &str),
-        (name, expr): (&str, &str),
-        oid: u32,
-    ) -> Result<()> {
+    pub fn add_constraint(&mut self, schema: &str, table: &str, name: &str, expr: &str, oid: u32) -> Result<()> {
         let others = self.catalog().next_oid();
         self.catalog_mut().set_next_oid(oid);
         let statement =
@@ -248,7 +245,7 @@ impl AnalyzerCatalog {
 
     /// Builds a CREATE TABLE statement with these columns, including their GENERATED expressions. `by` is the text
     /// after PARTITION BY, if the table is partitioned.
-    fn definition(&self, (schema, name): (&str, &str), columns: &[NewColumn], by: Option<&str>) -> String {
+    fn definition(&self, schema: &str, name: &str, columns: &[NewColumn], by: Option<&str>) -> String {
         let session_snapshot = SessionSnapshot::without_path();
         let runtime = Runtime::naming(&session_snapshot, self);
         let column = |column: &NewColumn| {

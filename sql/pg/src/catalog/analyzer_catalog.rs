@@ -107,7 +107,7 @@ impl AnalyzerCatalog {
             ("plpgsql_inline_handler", Some(oid::INTERNAL), oid::VOID),
             ("plpgsql_validator", Some(oid::OID), oid::VOID),
         ] {
-            let function = languages::function_in_c((name, "plpgsql"), Vec::from_iter(argument), gives);
+            let function = languages::function_in_c(name, "plpgsql", Vec::from_iter(argument), gives);
             drop(catalog.create_function(function, &[]));
         }
         catalog.set_next_oid(INFORMATION_SCHEMA);
@@ -288,19 +288,14 @@ impl AnalyzerCatalog {
         }
         // Any kind of relation would do for resolving the name. A sequence is simplest, because it has no row type.
         // Searching for the name first would double the time, because each search is linear.
-        match self.create_sequence(oid, (namespace, name), Vec::new()) {
+        match self.create_sequence(oid, namespace, name, Vec::new()) {
             Err(error) if error.state() == rupg_common::SqlState::DUPLICATE_TABLE => Ok(()),
             created => created,
         }
     }
 
     /// Adds a sequence with dummy options. FlareDB manages the real options and values.
-    pub(crate) fn create_sequence(
-        &mut self,
-        oid: u32,
-        (namespace, name): (u32, &str),
-        columns: Vec<Column>,
-    ) -> Result<()> {
+    pub(crate) fn create_sequence(&mut self, oid: u32, namespace: u32, name: &str, columns: Vec<Column>) -> Result<()> {
         self.before_tables = None;
         let others = self.catalog.next_oid();
         let catalog = self.catalog_mut();
@@ -314,7 +309,7 @@ impl AnalyzerCatalog {
     }
 
     /// Makes a sequence owned by a table's column, given by its 1-based position.
-    pub fn own_sequence(&mut self, (schema, name): (&str, &str), table: u32, column: i16) -> Result<()> {
+    pub fn own_sequence(&mut self, schema: &str, name: &str, table: u32, column: i16) -> Result<()> {
         let namespace = self.namespace(schema)?;
         let Some(sequence) = self.catalog.relation_by_name(namespace, name).map(|relation| relation.oid) else {
             return Ok(());

@@ -65,7 +65,7 @@ impl AnalyzerCatalog {
 
     /// Sets the collation of the visible column at the 0-based position `at` of the table with this id. `collator` is
     /// used only if this catalog lacks the collation.
-    pub fn set_column_collation(&mut self, (table, at): (u32, usize), oid: u32, collator: Option<Collator>) {
+    pub fn set_column_collation(&mut self, table: u32, at: usize, oid: u32, collator: Option<Collator>) {
         let collation = self.collation(oid).unwrap_or(Collation { oid, collator, ..Collation::default() });
         self.collations.columns.insert((oid_of(table), at), collation);
     }

@@ -40,7 +40,7 @@ pub(crate) fn arguments(
             _ if *to == oid::RECORD || types::is_polymorphic(*to) => *to = from,
             Value::Text(text) if from == oid::UNKNOWN => *value = session.input(*to, text, -1)?,
             _ if from == *to || value.is_null() => {}
-            _ => cast([value], from, (*to, -1), session)?,
+            _ => cast([value], from, *to, -1, session)?,
         }
     }
     resolved.extend(added);
@@ -123,7 +123,7 @@ pub(crate) fn coerce_results(
         for (at, (from, field)) in returned.into_iter().zip(&fields).enumerate() {
             if field.oid != oid::RECORD && (from != field.oid || field.type_mod >= 0) {
                 let column = alike.iter_mut().filter_map(|row| row.values.get_mut(at));
-                cast(column, from, (field.oid, field.type_mod), session)?;
+                cast(column, from, field.oid, field.type_mod, session)?;
                 alike.iter_mut().for_each(|row| row.types[at] = field.oid);
             }
         }
@@ -138,7 +138,8 @@ pub(crate) fn coerce_results(
 fn cast<'v>(
     values: impl IntoIterator<Item = &'v mut Value>,
     from: u32,
-    (to, type_mod): (u32, i32),
+    to: u32,
+    type_mod: i32,
     session: &(impl Env + Session),
 ) -> Result<()> {
     let plan = rupg_exec::prepare(rupg_analyze::plpgsql_cast(session, (from, -1), to, type_mod)?, session)?;

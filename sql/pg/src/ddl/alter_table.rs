@@ -299,7 +299,7 @@ fn action(command: &AlterTableCmd, table: &str, tokens: Range<usize>, source: &S
     let (if_exists, cascade) = (command.missing_ok, command.behavior == DropBehavior::DROP_CASCADE);
     Ok(match (command.subtype, &command.def) {
         (T::AT_AddColumn, Some(Node::ColumnDef(column))) => {
-            let (column, constraints) = ColumnDefinition::read(column, (table, false), source)?;
+            let (column, constraints) = ColumnDefinition::read(column, table, false, source)?;
             A::AddColumn { column, constraints, if_not_exists: command.missing_ok }
         }
         (T::AT_DropColumn, _) => A::DropColumn { name, if_exists, cascade },

@@ -69,7 +69,8 @@ impl ColumnDefinition {
     /// `is_typed` is true in CREATE TABLE … OF.
     pub(super) fn read(
         node: &ColumnDef,
-        (table, is_typed): (&str, bool),
+        table: &str,
+        is_typed: bool,
         source: &Source<'_>,
     ) -> Result<(Self, Vec<Constraint>)> {
         let (mut column, mut constraints) = (Self::read_head(node, source)?, Vec::new());

@@ -124,7 +124,7 @@ impl CreateTable {
             match element {
                 Node::ColumnDef(column) => {
                     let (column, constraints) =
-                        ColumnDefinition::read(column, (&create.name.name, create.of_type.is_some()), source)?;
+                        ColumnDefinition::read(column, &create.name.name, create.of_type.is_some(), source)?;
                     create.columns.push(column);
                     create.constraints.extend(constraints);
                 }

@@ -117,7 +117,8 @@ impl AnalyzerCatalog {
         &self,
         function: DefinitionFunction,
         oid: u32,
-        (schemas, pretty): (&[String], bool),
+        schemas: &[String],
+        pretty: bool,
     ) -> Result<Option<String>> {
         let session_snapshot = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
         let text = match self
@@ -137,7 +138,7 @@ impl AnalyzerCatalog {
             None if matches!(function, DefinitionFunction::Function | DefinitionFunction::SqlBody) => {
                 self.shown_function(function, oid, &session_snapshot)
             }
-            None => self.shown_with(function, (oid, pretty), &session_snapshot),
+            None => self.shown_with(function, oid, pretty, &session_snapshot),
         };
         let parentheses = if function == DefinitionFunction::PartitionKey {
             Parentheses::ExceptKeys
@@ -446,11 +447,12 @@ impl AnalyzerCatalog {
     pub(super) fn shown_with(
         &self,
         what: DefinitionFunction,
-        (oid, pretty): (u32, bool),
+        oid: u32,
+        pretty: bool,
         session_snapshot: &SessionSnapshot,
     ) -> Result<Option<String>> {
         if what == DefinitionFunction::View && !pretty {
-            return Ok(self.query_of_view(oid, (self, session_snapshot))?.map(|query| format!("{query};")));
+            return Ok(self.query_of_view(oid, self, session_snapshot)?.map(|query| format!("{query};")));
         }
         let function = what as u32;
         let unknown = || Error::internal(format!("function {function} has no body"));
@@ -466,11 +468,11 @@ impl AnalyzerCatalog {
         let result = kernel(&call, if pretty { &arguments } else { &arguments[..1] });
         // The rupg library analyses a view again by itself, and then lacks some of a user's objects.
         if what == DefinitionFunction::View && result.is_err() {
-            return self.shown_with(what, (oid, false), session_snapshot);
+            return self.shown_with(what, oid, false, session_snapshot);
         }
         match result? {
             Value::Text(text) if what == DefinitionFunction::View => {
-                let plain = self.query_of_view(oid, (self, session_snapshot))?.unwrap_or_default();
+                let plain = self.query_of_view(oid, self, session_snapshot)?.unwrap_or_default();
                 let text = self.completed_text(&text, Parentheses::of_format(pretty), &session_snapshot.schemas);
                 Ok(Some(pretty::corrected(&format!("{plain};"), &text)))
             }
@@ -503,7 +505,7 @@ impl AnalyzerCatalog {
         names.add_own(place)?;
         let schemas = vec![relations::INSIDE.to_owned(), INFORMATION_SCHEMA_NAME.to_owned()];
         let session_snapshot = SessionSnapshot { schemas, ..SessionSnapshot::default() };
-        let query = names.query_of_view(oids::system(OWN + place as u32), (&names, &session_snapshot))?;
+        let query = names.query_of_view(oids::system(OWN + place as u32), &names, &session_snapshot)?;
         Ok(query.map(|query| format!("{};", query.replace(&format!("{}.", quoted(relations::INSIDE)), ""))))
     }
 
@@ -512,7 +514,8 @@ impl AnalyzerCatalog {
     pub(crate) fn query_of_view(
         &self,
         oid: u32,
-        (now, session_snapshot): (&AnalyzerCatalog, &SessionSnapshot),
+        now: &AnalyzerCatalog,
+        session_snapshot: &SessionSnapshot,
     ) -> Result<Option<String>> {
         let Some(view) = now.catalog().relation(oid).filter(|relation| relation.kind == RelKind::View) else {
             return Ok(None);

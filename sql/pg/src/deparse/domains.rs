@@ -145,7 +145,7 @@ impl AnalyzerCatalog {
 
     /// Returns the condition of the CHECK constraint with this oid, in parentheses.
     fn condition_of(&self, constraint: u32) -> Result<String> {
-        Ok(check_condition(&self.shown(DefinitionFunction::Constraint, constraint, (&[], false))?.unwrap_or_default()))
+        Ok(check_condition(&self.shown(DefinitionFunction::Constraint, constraint, &[], false)?.unwrap_or_default()))
     }
 
     fn domain_constraints(&self, id: u32) -> impl Iterator<Item = &rupg_catalog::Constraint> {

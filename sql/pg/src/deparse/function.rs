@@ -103,11 +103,11 @@ impl AnalyzerCatalog {
     ) -> Result<Option<String>> {
         let function = self.catalog().function(oid).filter(|candidate| candidate.src.is_empty());
         let Some((function, body)) = function.and_then(|function| Some((function, function.body.as_ref()?))) else {
-            return self.shown_with(what, (oid, false), session_snapshot);
+            return self.shown_with(what, oid, false, session_snapshot);
         };
         let tokens = Tokens::new(&body.text);
         let Some(begin) = atomic_start(&tokens) else {
-            return self.with_return_body(what, (function, &tokens), session_snapshot);
+            return self.with_return_body(what, function, &tokens, session_snapshot);
         };
         let deparser = StatementDeparser {
             names: self,
@@ -126,7 +126,7 @@ impl AnalyzerCatalog {
         }
         let frame = self
             .with_body(function, "SELECT")?
-            .shown_with(what, (oid, false), session_snapshot)?
+            .shown_with(what, oid, false, session_snapshot)?
             .ok_or_else(unsupported)?;
         let (head, rest) = frame.rsplit_once("BEGIN ATOMIC\n").ok_or_else(unsupported)?;
         Ok(Some(format!("{head}{text}{}", rest.split_once(";\n").ok_or_else(unsupported)?.1)))
@@ -136,13 +136,14 @@ impl AnalyzerCatalog {
     fn with_return_body(
         &self,
         what: DefinitionFunction,
-        (function, tokens): (&Function, &Tokens<'_>),
+        function: &Function,
+        tokens: &Tokens<'_>,
         session_snapshot: &SessionSnapshot,
     ) -> Result<Option<String>> {
         // The rupg library cannot print every body by itself, and then supplies only the text around it.
-        let deparsed = self.shown_with(what, (function.oid, false), session_snapshot).or_else(|_| {
+        let deparsed = self.shown_with(what, function.oid, false, session_snapshot).or_else(|_| {
             let frame = format!("{} RETURN NULL", source(tokens, 0..tokens.until(0, &["return"])));
-            self.with_definition(function, &frame)?.shown_with(what, (function.oid, false), session_snapshot)
+            self.with_definition(function, &frame)?.shown_with(what, function.oid, false, session_snapshot)
         })?;
         let runtime = Runtime::naming(session_snapshot, self);
         let (Some(deparsed), Some(SqlBody::Return(value))) =

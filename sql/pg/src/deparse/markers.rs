@@ -108,7 +108,7 @@ pub(super) fn add(query: &mut Query) {
 }
 
 /// Adds the edits for a marker of locks. Its COALESCE is token `call`, and its further arguments begin at `at`.
-fn write_locks(tokens: &Tokens<'_>, (call, mut at): (usize, usize), edits: &mut Edits) {
+fn write_locks(tokens: &Tokens<'_>, call: usize, mut at: usize, edits: &mut Edits) {
     let (start, end) = (|at: usize| tokens.span(at..at + 1).start, |at: usize| tokens.span(at..at + 1).end);
     let (has_ties, close) = (tokens.word(call - 1) == "(", tokens.until(at, &[]));
     let keyword = call - if has_ties { 3 } else { 1 };
@@ -140,7 +140,7 @@ pub(super) fn write(text: String) -> String {
             && matches!(tokens.word(call.wrapping_sub(1)), "LIMIT" | "(")
             && tokens.word(first).starts_with("'FOR ")
         {
-            write_locks(&tokens, (call, first), &mut edits);
+            write_locks(&tokens, call, first, &mut edits);
         } else if marker == CAST && tokens.word(tokens.until(first, &[","]) + 1) == "NULL" {
             let (comma, close) = (tokens.until(first, &[","]), tokens.until(first, &[]));
             edits.replace(start(call)..start(first), String::new());

@@ -30,7 +30,7 @@ impl AnalyzerCatalog {
             {
                 // Deparsing analyses a RETURN or BEGIN ATOMIC body again, and fails if a name in it no longer resolves
                 // after the schema change. Such a change is reported as unsupported below.
-                aliased.shown(DefinitionFunction::Function, oid, (&[], false)).ok().flatten().map(|text| vec![text])
+                aliased.shown(DefinitionFunction::Function, oid, &[], false).ok().flatten().map(|text| vec![text])
             }
             (ObjectKind::Operator, _) => Some(now.operators_of(id)?),
             (ObjectKind::Type, _) => aliased.type_statement(id)?.map(|text| vec![text]),
@@ -53,7 +53,7 @@ impl AnalyzerCatalog {
         let (Some(view), Some(name)) = (now.catalog().relation(oid), now.name_at(Address::relation(oid), &[])) else {
             return Ok(None);
         };
-        let Some(query) = self.query_of_view(oid, (now, &SessionSnapshot::without_path()))? else { return Ok(None) };
+        let Some(query) = self.query_of_view(oid, now, &SessionSnapshot::without_path())? else { return Ok(None) };
         let options =
             if view.options.is_empty() { String::new() } else { format!(" WITH ({})", view.options.join(", ")) };
         let mut statements = vec![format!("CREATE VIEW {name}{options} AS {query}")];
@@ -67,7 +67,7 @@ impl AnalyzerCatalog {
 
     fn trigger_statements(&self, oid: u32) -> Result<Option<Vec<String>>> {
         let (Some(trigger), Some(text)) =
-            (self.catalog().trigger(oid), self.shown(DefinitionFunction::Trigger, oid, (&[], false))?)
+            (self.catalog().trigger(oid), self.shown(DefinitionFunction::Trigger, oid, &[], false)?)
         else {
             return Ok(None);
         };

@@ -44,12 +44,12 @@ impl AnalyzerCatalog {
             let shown_names = query.targets.iter().enumerate().map(|(at, target)| columns.get(at).unwrap_or(&target.name));
             single.values.is_none() || !own_names.eq(shown_names)
         });
-        self.print(query, (columns, needs_second_entry), session_snapshot)
+        self.print(query, columns, needs_second_entry, session_snapshot)
     }
 
     /// Returns the WHERE condition of a query over one table, in the format of an expression of that table.
     pub(super) fn deparsed_condition(&self, query: Query, session_snapshot: &SessionSnapshot) -> Result<String> {
-        let text = self.print(query, (&[], false), session_snapshot)?;
+        let text = self.print(query, &[], false, session_snapshot)?;
         let tokens = Tokens::new(&text);
         let keyword = tokens.until(0, &["where"]);
         // The lines of a subquery or of CASE are indented by one level less than in a view.
@@ -60,7 +60,8 @@ impl AnalyzerCatalog {
     fn print(
         &self,
         mut query: Query,
-        (columns, needs_second_entry): (&[String], bool),
+        columns: &[String],
+        needs_second_entry: bool,
         session_snapshot: &SessionSnapshot,
     ) -> Result<String> {
         const HEAD: &str = "CREATE VIEW v AS ";

@@ -56,7 +56,7 @@ impl StatementDeparser<'_> {
     /// Returns the rupg library's own text of the rule in `names`.
     fn uncorrected(&self, rule: &Rule, names: &AnalyzerCatalog) -> Result<String> {
         let text = names
-            .shown_with(DefinitionFunction::Rule, (rule.oid, self.pretty), self.session_snapshot)?
+            .shown_with(DefinitionFunction::Rule, rule.oid, self.pretty, self.session_snapshot)?
             .ok_or_else(unsupported)?;
         Ok(names.completed_text(&text, Parentheses::of_format(self.pretty), &self.session_snapshot.schemas))
     }

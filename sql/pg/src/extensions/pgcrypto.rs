@@ -29,7 +29,7 @@ pub(super) const EXTENSION: Extension = Extension {
     script: include_str!("pgcrypto.sql"),
     functions: &[
         ("pg_digest", |_, arguments| digest(bytes(arguments, 0), text(arguments, 1)).map(Value::Bytea)),
-        ("pg_hmac", |_, arguments| hmac((bytes(arguments, 0), bytes(arguments, 1)), text(arguments, 2))),
+        ("pg_hmac", |_, arguments| hmac(bytes(arguments, 0), bytes(arguments, 1), text(arguments, 2))),
         ("pg_crypt", |_, arguments| crypt(text(arguments, 0), text(arguments, 1))),
         ("pg_gen_salt", |_, arguments| salt(text(arguments, 0), None)),
         ("pg_gen_salt_rounds", |_, arguments| salt(text(arguments, 0), Some(number(arguments, 1)))),
@@ -73,7 +73,7 @@ fn digest(data: &[u8], name: &str) -> Result<Vec<u8>> {
     })
 }
 
-fn hmac((data, key): (&[u8], &[u8]), name: &str) -> Result<Value> {
+fn hmac(data: &[u8], key: &[u8], name: &str) -> Result<Value> {
     fn of<M: Mac + KeyInit>(data: &[u8], key: &[u8]) -> Vec<u8> {
         let mut mac = <M as KeyInit>::new_from_slice(key).expect("a key may have any length");
         mac.update(data);

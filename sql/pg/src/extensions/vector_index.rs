@@ -140,7 +140,7 @@ impl VectorIndex {
     /// Validates an index on a key with this type and type modifier. `type_name` is for messages. Fails as pgvector
     /// does: with 42704 or 42804 for the operator class, 22023 for options or missing dimensions, and 54000 for too
     /// many dimensions.
-    pub fn new(clauses: VectorIndexClauses<'_>, (type_oid, type_mod): (u32, i32), type_name: &str) -> Result<Self> {
+    pub fn new(clauses: VectorIndexClauses<'_>, type_oid: u32, type_mod: i32, type_name: &str) -> Result<Self> {
         let method = clauses.method;
         let mut options = [DEFAULT_LINKS, DEFAULT_BUILD_BREADTH, if method == "hnsw" { 0 } else { DEFAULT_LISTS }];
         read_options(clauses, &mut options)?;

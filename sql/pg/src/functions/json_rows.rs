@@ -66,7 +66,7 @@ pub(crate) fn rows(form: Signature, call: &Call<'_>, arguments: &[Value], env: &
     let tree = JsonTree::parse(json).map_err(type_error)?;
     let filling = RecordPopulator { tree: &tree, session: call.session, env };
     if !form.set {
-        let row = filling.composite(0, (call.ret, &fields), base)?;
+        let row = filling.composite(0, call.ret, &fields, base)?;
         return Ok(match row {
             Value::Record(row) if bare => row.values,
             row => vec![row],
@@ -78,7 +78,7 @@ pub(crate) fn rows(form: Signature, call: &Call<'_>, arguments: &[Value], env: &
         return Err(wrong(format!("cannot call {} on {kind}", form.name)));
     };
     let row = |at: &usize| match tree.item(*at) {
-        JsonItem::Object(_) => filling.composite(*at, (call.ret, &fields), base),
+        JsonItem::Object(_) => filling.composite(*at, call.ret, &fields, base),
         _ => Err(wrong(format!("argument of {} must be an array of objects", form.name))),
     };
     items.iter().map(row).collect()
@@ -129,7 +129,7 @@ struct ArrayReader<'a> {
 
 impl RecordPopulator<'_> {
     /// Converts the JSON object at node `at` to a row of a named composite type, or of `record`.
-    fn composite(&self, at: usize, (row, fields): (u32, &[Field]), base: Option<&Record>) -> Result<Value> {
+    fn composite(&self, at: usize, row: u32, fields: &[Field], base: Option<&Record>) -> Result<Value> {
         let JsonItem::Object(members) = self.tree.item(at) else {
             let kind = if matches!(self.tree.item(at), JsonItem::Array(_)) { "an array" } else { "a scalar" };
             let message = format!("cannot call populate_composite on {kind}");
@@ -176,12 +176,12 @@ impl RecordPopulator<'_> {
         let is_string = matches!(self.tree.item(at), JsonItem::String(_));
         let element = row.filter(|row| row.category == b'A' && row.elem != 0).map(|row| row.elem);
         match (element, row_type_fields(self.env, *of)) {
-            (Some(element), _) if !is_string => self.array(at, (name, element, *type_mod)),
+            (Some(element), _) if !is_string => self.array(at, name, element, *type_mod),
             (_, Some(fields)) if !is_string => {
                 let field = |(name, oid, type_mod)| Field { name, oid, type_mod };
                 let fields: Vec<Field> = fields.into_iter().map(field).collect();
                 let before = if let Some(Value::Record(before)) = before { Some(&**before) } else { None };
-                self.composite(at, (*of, &fields), before)
+                self.composite(at, *of, &fields, before)
             }
             _ => self.checked(*of, self.scalar(at, *of, *type_mod)?),
         }
@@ -195,7 +195,7 @@ impl RecordPopulator<'_> {
         crate::extensions::base_type::forms::input(type_oid, text, type_mod, self.session)
     }
 
-    fn array(&self, at: usize, (key, oid, type_mod): (&str, u32, i32)) -> Result<Value> {
+    fn array(&self, at: usize, key: &str, oid: u32, type_mod: i32) -> Result<Value> {
         let mut elements =
             ArrayReader { key, oid, type_mod, depth: None, lengths: Vec::new(), read: Vec::new(), values: Vec::new() };
         self.elements(at, 1, &mut elements)?;

@@ -169,14 +169,14 @@ pub(crate) fn checked(call: &Call<'_>, arguments: &[Value], is_variadic: bool) -
             ));
         }
         if !value.is_null() {
-            hash = rupg_func::hash_combine64(hash, hash_by_class(call, (catalog, *class), (column.ty, value))?);
+            hash = rupg_func::hash_combine64(hash, hash_by_class(call, catalog, *class, column.ty, value)?);
         }
     }
     Ok(Value::Bool(hash % u64::from(modulus.unsigned_abs()) == u64::from(remainder.unsigned_abs())))
 }
 
 /// Hashes a non-NULL value of the type `of` as the operator class `class` does.
-fn hash_by_class(call: &Call<'_>, (catalog, class): (&Catalog, u32), (type_oid, value): (u32, Value)) -> Result<u64> {
+fn hash_by_class(call: &Call<'_>, catalog: &Catalog, class: u32, type_oid: u32, value: Value) -> Result<u64> {
     let Some(class) = user_class(catalog, class) else { return partition_keys::hash_of_value(type_oid, value) };
     let (function, args) = (hash_function(catalog, class)?, [type_oid, oid::INT8]);
     let arguments = [value, Value::Int8(HASH_PARTITION_SEED.cast_signed())];

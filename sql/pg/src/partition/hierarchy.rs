@@ -141,7 +141,7 @@ impl AnalyzerCatalog {
         let (mut found, names) = (Vec::new(), self.with_builtin_keys()?.deparsing_aliases(None)?);
         for relation in partitions {
             let Some(id) = id_of(relation.oid).filter(|id| is_wanted(*id)) else { continue };
-            let text = names.shown(DefinitionFunction::PartitionConstraint, relation.oid, (&[], false))?;
+            let text = names.shown(DefinitionFunction::PartitionConstraint, relation.oid, &[], false)?;
             // A partition has no constraint if it is the only partition and accepts every row. Use `true` for that
             // case.
             found.push((id, text.unwrap_or_else(|| "true".to_owned())));
@@ -182,7 +182,7 @@ impl AnalyzerCatalog {
     pub fn shown_partition_constraint(&self, id: u32, schemas: &[String]) -> Result<Option<String>> {
         let mut names = self.clone();
         self.catalog().relations().try_for_each(|table| names.use_builtin_classes(table.oid).map(drop))?;
-        names.shown(DefinitionFunction::PartitionConstraint, oid_of(id), (schemas, false))
+        names.shown(DefinitionFunction::PartitionConstraint, oid_of(id), schemas, false)
     }
 
     /// Returns the oids of the tables that hold the rows of table `oid`. For a partitioned table, these are its leaf

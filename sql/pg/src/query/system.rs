@@ -205,7 +205,7 @@ pub(crate) fn put_in(query: &mut Query, names: &Arc<AnalyzerCatalog>) -> Result<
     let mut names = AnalyzerCatalog::clone(names);
     for (oid, columns) in found {
         let Some(row) = builtin::named(Named::Class).iter().find(|row| row.oid == oid) else { continue };
-        names.add_system(oids::system(oid), (APART, schema_of(row.namespace), row.name), columns)?;
+        names.add_system(oids::system(oid), APART, schema_of(row.namespace), row.name, columns)?;
     }
     Ok(Arc::new(names))
 }
@@ -222,7 +222,7 @@ impl AnalyzerCatalog {
     /// Adds one of FlareDB's own system views to this catalog. The analyser sees it as a table with these columns.
     pub fn add_view(&mut self, schema: &str, name: &str, columns: &[(&str, u32)]) -> Result<()> {
         let oid = oids::system(FIRST_NORMAL_OID + self.system_views());
-        self.add_system(oid, (schema, schema, name), columns.iter().map(column).collect())
+        self.add_system(oid, schema, schema, name, columns.iter().map(column).collect())
     }
 
     /// Adds the schema of FlareDB's own views and functions, unless a schema with that name exists.
@@ -254,7 +254,7 @@ impl AnalyzerCatalog {
         }
         let columns = columns.iter().map(column).collect();
         let inside = if relations::is_known(name) { relations::INSIDE } else { schema };
-        let Some(view) = views::at(place) else { return self.add_system(oid, (inside, schema, name), columns) };
+        let Some(view) = views::at(place) else { return self.add_system(oid, inside, schema, name, columns) };
         view.names.iter().try_for_each(|needed| self.add_own(*needed))?;
         // The view's search path. It finds the PostgreSQL 15 definition of a system relation before the rupg library's
         // newer one.
@@ -279,7 +279,7 @@ impl AnalyzerCatalog {
         }
     }
 
-    fn add_system(&mut self, oid: u32, (inside, schema, name): (&str, &str, &str), columns: Vec<Column>) -> Result<()> {
+    fn add_system(&mut self, oid: u32, inside: &str, schema: &str, name: &str, columns: Vec<Column>) -> Result<()> {
         let namespace = self.system_schema(inside)?;
         let others = self.catalog().next_oid();
         let catalog = self.catalog_mut();

@@ -84,7 +84,7 @@ impl Functions for UserFunctions {
         if known_definition.lang != SQL {
             let call = |frame: &Frame<'_>| match is_code(known_definition) {
                 true => plpgsql::inline(frame, &known_definition.src, false),
-                false => plpgsql::function(frame, known_definition, (types, result_type), arguments, list),
+                false => plpgsql::function(frame, known_definition, types, result_type, arguments, list),
             };
             return in_frame(runtime, known_definition, call)?.into_values();
         }
@@ -123,7 +123,7 @@ impl Functions for UserFunctions {
         if definition.lang == PLPGSQL {
             // The function runs to its end, and its values wait in a store that can spill to disk.
             let set = in_frame(runtime, definition, |frame| {
-                plpgsql::function(frame, definition, (types, result_type), arguments, list)
+                plpgsql::function(frame, definition, types, result_type, arguments, list)
             })?;
             return Ok(Some(Box::new(set)));
         }

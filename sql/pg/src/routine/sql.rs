@@ -85,7 +85,7 @@ pub(super) fn start(
         let line = || format!("SQL function \"{}\" statement {}", script.name(), at + 1);
         let context = |error: Error| in_statement(error, line());
         if !script.planned(at) {
-            let text = sql_body::with_arguments(&frame.runtime(), function.oid, text, (types, arguments));
+            let text = sql_body::with_arguments(&frame.runtime(), function.oid, text, types, arguments);
             text.and_then(|text| frame.run_utility(&text)).map_err(context)?;
             continue;
         }

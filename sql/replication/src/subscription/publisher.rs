@@ -154,7 +154,8 @@ impl Publisher {
     pub async fn begin_copy(
         &mut self,
         slot: &str,
-        (schema, name): (&str, &str),
+        schema: &str,
+        name: &str,
         publications: &[String],
     ) -> SqlResult<TableCopy> {
         let description = format!("start initial contents copy for table \"{schema}.{name}\"");
@@ -171,7 +172,7 @@ impl Publisher {
         );
         let rows = self.query(&sql, &description).await?;
         let has_generated_columns = self.connection.server_version() >= GENERATED_COLUMNS_VERSION;
-        let (sql, columns) = copy_statement((schema, name), &rows, has_generated_columns)?;
+        let (sql, columns) = copy_statement(schema, name, &rows, has_generated_columns)?;
         self.query(&sql, &description).await?;
         Ok(TableCopy { columns, lsn })
     }
@@ -209,7 +210,8 @@ impl Publisher {
 /// Returns the COPY that reads the published part of a table, and the names of its columns. Each of `rows` has a
 /// publication, its row filter, the table's kind, a column, and whether that column is generated.
 fn copy_statement(
-    (schema, name): (&str, &str),
+    schema: &str,
+    name: &str,
     rows: &[TextRow],
     has_generated_columns: bool,
 ) -> SqlResult<(String, Vec<String>)> {
@@ -249,7 +251,7 @@ mod tests {
 
     fn statement(rows: &[[&str; 5]], has_generated_columns: bool) -> SqlResult<String> {
         let rows = Vec::from_iter(rows.iter().map(|row| row.map(|text| Some(text.to_owned())).to_vec()));
-        copy_statement(("s", "t"), &rows, has_generated_columns).map(|(sql, _)| sql)
+        copy_statement("s", "t", &rows, has_generated_columns).map(|(sql, _)| sql)
     }
 
     #[test]

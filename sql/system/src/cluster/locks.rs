@@ -38,7 +38,8 @@ pub(super) fn lock(
     rows: &mut SystemTable,
     store: StoreId,
     lock: &RowLockStatus,
-    (catalog, tables): (&CatalogSnapshot, &[Table]),
+    catalog: &CatalogSnapshot,
+    tables: &[Table],
     owners: &LockOwners,
 ) {
     let table = match table_of_queue(&lock.key) {
@@ -50,7 +51,7 @@ pub(super) fn lock(
         (Some(Name::One(key)), _) => text(format!("advisory lock {key}")),
         (Some(Name::Two(first, second)), _) => text(format!("advisory lock {first}, {second}")),
         (None, Some(_)) => text("table lock"),
-        (None, None) => pretty((catalog, tables), &lock.key),
+        (None, None) => pretty(catalog, tables, &lock.key),
     };
     let waits_for: Vec<String> = lock.waits_for.iter().map(|holder| name(*holder)).collect();
     rows.push(&[
@@ -139,7 +140,8 @@ fn is_on_row(lock: &RowLockStatus) -> bool {
 pub(super) fn pg_transaction_locks(
     rows: &mut SystemTable,
     sessions: &[(StoreId, SessionStatus)],
-    (locks, uses): (&[(StoreId, RowLockStatus)], &[TableUse]),
+    locks: &[(StoreId, RowLockStatus)],
+    uses: &[TableUse],
 ) {
     let open = Vec::from_iter(sessions.iter().map(|(_, session)| session).filter(|session| session.transaction != 0));
     let assigned = |session: &SessionStatus| (1..u64::MAX).contains(&session.xid).then_some(session.xid as u32);

@@ -52,7 +52,7 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
             let operators = pd.operators(false).await?;
             let busy: BTreeMap<u64, u64> = operators.iter().map(|op| (op.region_id, op.id)).collect();
             for status in all_regions(pd).await? {
-                region(&mut rows, &status, (catalog, tables), &busy);
+                region(&mut rows, &status, catalog, tables, &busy);
             }
         }
         View::RegionPeers => all_regions(pd).await?.iter().for_each(|status| peers(&mut rows, status)),
@@ -87,13 +87,13 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
                 View::Locks => {
                     locks
                         .iter()
-                        .for_each(|(store, lock)| locks::lock(&mut rows, *store, lock, (catalog, tables), &owners));
+                        .for_each(|(store, lock)| locks::lock(&mut rows, *store, lock, catalog, tables, &owners));
                     sessions.iter().for_each(|(store, session)| locks::safe_snapshot(&mut rows, *store, session));
                 }
                 View::PgLocks => {
                     locks.iter().for_each(|(_, lock)| locks::pg_lock(&mut rows, lock, tables, &owners));
                     uses.iter().for_each(|used| locks::pg_table_lock(&mut rows, used, catalog, &owners));
-                    locks::pg_transaction_locks(&mut rows, &sessions, (&locks, &uses));
+                    locks::pg_transaction_locks(&mut rows, &sessions, &locks, &uses);
                 }
                 View::Transactions => sessions::transactions(&mut rows, &sessions, &locks),
                 _ => sessions::activity(&mut rows, catalog, &sessions, &locks),
@@ -142,7 +142,7 @@ pub(super) fn table_at<'a>(tables: &'a [Table], key: &[u8]) -> Option<&'a Table>
 }
 
 /// Formats a key as its columns' values, if the current user may read them.
-pub(super) fn pretty((catalog, tables): (&CatalogSnapshot, &[Table]), key: &[u8]) -> Datum {
+pub(super) fn pretty(catalog: &CatalogSnapshot, tables: &[Table], key: &[u8]) -> Datum {
     match table_at(tables, key) {
         Some(table) if key.len() <= keyspace::PREFIX_LEN => text(format!("start of {}", table.shown_name())),
         Some(table) if is_readable(catalog, table, key) => text(shown_border(table, key)),
@@ -154,7 +154,8 @@ pub(super) fn pretty((catalog, tables): (&CatalogSnapshot, &[Table]), key: &[u8]
 fn region(
     rows: &mut SystemTable,
     status: &RegionStatus,
-    (catalog, tables): (&CatalogSnapshot, &[Table]),
+    catalog: &CatalogSnapshot,
+    tables: &[Table],
     busy: &BTreeMap<u64, u64>,
 ) {
     let region = status.region.clone().unwrap_or_default();
@@ -181,8 +182,8 @@ fn region(
         ("table_name", table.map_or(Datum::Null, |t| text(&t.name))),
         ("table_names", text(names.join(","))),
         ("index_name", index.map_or(Datum::Null, text)),
-        ("start_pretty", pretty((catalog, tables), &range.start_key)),
-        ("end_pretty", pretty((catalog, tables), &range.end_key)),
+        ("start_pretty", pretty(catalog, tables, &range.start_key)),
+        ("end_pretty", pretty(catalog, tables, &range.end_key)),
         ("conf_version", number(epoch.conf_ver)),
         ("version", number(epoch.version)),
         ("leader_store", optional(status.leader.map(|l| l.store_id))),

@@ -15,15 +15,17 @@ use pg::{
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_collation");
-    push(&mut rows, (oids::DEFAULT_COLLATION, "default", oids::PG_CATALOG_NAMESPACE), None);
+    push(&mut rows, oids::DEFAULT_COLLATION, "default", oids::PG_CATALOG_NAMESPACE, None);
     for builtin in predefined() {
-        push(&mut rows, (builtin.oid, &builtin.name, oids::PG_CATALOG_NAMESPACE), Some(&builtin.definition));
+        push(&mut rows, builtin.oid, &builtin.name, oids::PG_CATALOG_NAMESPACE, Some(&builtin.definition));
     }
     for object in snapshot.of_kind(ObjectKind::Collation) {
         let (names, collation_oid) = (analyzer_catalog::about(object.id, snapshot)?, oids::view(object.id));
         push(
             &mut rows,
-            (collation_oid, &object.name, oids::schema_of(snapshot, &object.schema)),
+            collation_oid,
+            &object.name,
+            oids::schema_of(snapshot, &object.schema),
             names.collation_definition(collation_oid),
         );
     }
@@ -31,11 +33,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
 }
 
 /// Adds the row of a collation, given its oid, its name and its schema's oid. Only "default" has no definition.
-fn push(
-    rows: &mut SystemTable,
-    (collation_oid, name, schema): (u32, &str, u32),
-    definition: Option<&CollationDefinition>,
-) {
+fn push(rows: &mut SystemTable, collation_oid: u32, name: &str, schema: u32, definition: Option<&CollationDefinition>) {
     rows.push(&[
         ("oid", oid(collation_oid)),
         ("collname", text(name)),

@@ -87,12 +87,12 @@ pub fn of<'a>(catalog: &'a CatalogSnapshot, table: &'a Table) -> Vec<InternalTri
     let mut triggers = rechecks(table);
     for (child, key) in catalog.keys_on(table) {
         if key.parent == table.id && catalog.inherited_key(child, key).is_none() {
-            triggers.extend(actions((child, table), key, (key.id, None)));
+            triggers.extend(actions(child, table, key, key.id, None));
         }
     }
     for constraint in catalog.partition_constraints(table) {
         let Ok(key) = catalog.key_within(constraint.key, table) else { continue };
-        triggers.extend(actions((constraint.child, table), &key, (constraint.id, Some(constraint.parent_id))));
+        triggers.extend(actions(constraint.child, table, &key, constraint.id, Some(constraint.parent_id)));
     }
     for key in &table.foreign_keys {
         let Some(parent) = catalog.by_id(key.parent) else { continue };
@@ -127,9 +127,11 @@ pub fn with_oid(catalog: &CatalogSnapshot, oid: u32) -> Option<InternalTrigger<'
 
 /// Returns the triggers on the referenced `table`, for the constraint `id` and its parent constraint.
 fn actions<'a>(
-    (child, table): (&'a Table, &'a Table),
+    child: &'a Table,
+    table: &'a Table,
     key: &ForeignKeyDescriptor,
-    (id, parent_id): (u32, Option<u32>),
+    id: u32,
+    parent_id: Option<u32>,
 ) -> [InternalTrigger<'a>; 2] {
     let functions = |action| match action {
         Action::Cascade => [(1646, "RI_FKey_cascade_del"), (1647, "RI_FKey_cascade_upd")],

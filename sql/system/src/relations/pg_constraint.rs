@@ -74,11 +74,11 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         for key in &table.foreign_keys {
             let Some(parent) = snapshot.by_id(key.parent) else { continue };
             let above = snapshot.inherited_key(table, key).map(|(_, above)| above.id);
-            push_foreign_key(&mut rows, snapshot, (table, parent), key, above);
+            push_foreign_key(&mut rows, snapshot, table, parent, key, above);
         }
         for constraint in snapshot.partition_constraints(table) {
             let key = ForeignKeyDescriptor { id: constraint.id, ..snapshot.constraint_within(constraint.key, table)? };
-            push_foreign_key(&mut rows, snapshot, (constraint.child, table), &key, Some(constraint.parent_id));
+            push_foreign_key(&mut rows, snapshot, constraint.child, table, &key, Some(constraint.parent_id));
         }
     }
     let triggers = snapshot.of_kind(pg::ObjectKind::Trigger).map(|trigger| trigger.id);
@@ -99,7 +99,8 @@ fn is_copy_of_key(table: &TableDescriptor, name: &str, parents: usize) -> bool {
 fn push_foreign_key(
     rows: &mut SystemTable,
     snapshot: &CatalogSnapshot,
-    (table, parent): (&Table, &Table),
+    table: &Table,
+    parent: &Table,
     key: &ForeignKeyDescriptor,
     above: Option<u32>,
 ) {

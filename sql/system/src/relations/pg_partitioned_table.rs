@@ -66,7 +66,7 @@ pub(crate) fn key_definition(snapshot: &CatalogSnapshot, table: &TableDescriptor
         return Ok(None);
     }
     let names = analyzer_catalog::of_table(table, snapshot)?;
-    Ok(names.shown(DefinitionFunction::PartitionKey, oids::of(table.id), (&search_path(snapshot), false))?)
+    Ok(names.shown(DefinitionFunction::PartitionKey, oids::of(table.id), &search_path(snapshot), false)?)
 }
 
 /// Implements `pg_get_partition_constraintdef`. Returns `None` if the table is no partition.

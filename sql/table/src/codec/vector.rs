@@ -42,7 +42,7 @@ pub fn definition(index: &ExpressionIndex, key: ColumnType) -> SqlResult<VectorI
         return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("operator class {class} has no options")));
     }
     let clauses = VectorIndexClauses { method: &create.method, class, options: &create.parameters };
-    Ok(VectorIndex::new(clauses, (key.pg_type.oid(), key.type_mod), key.pg_type.sql_name())?)
+    Ok(VectorIndex::new(clauses, key.pg_type.oid(), key.type_mod, key.pg_type.sql_name())?)
 }
 
 /// Returns the value of the entry for a row whose index key is `vector`.

@@ -396,8 +396,8 @@ impl ConstraintEnforcer<'_> {
             }
             EventKind::Removal { child, .. } if let Some((child, key)) = self.foreign_key(child, first.constraint) => {
                 match is_action(first) {
-                    true => self.run_action(queue, (child, key), group, settings).await,
-                    false => self.check_removals(table, (child, key), &group).await,
+                    true => self.run_action(queue, child, key, group, settings).await,
+                    false => self.check_removals(table, child, key, &group).await,
                 }
             }
             EventKind::Unique(_)

@@ -84,7 +84,7 @@ impl ColumnRecord {
         let mut found = Distribution::new(&ranks, rows, distinct, target);
         found.null_share = summary.map_or(found.null_share, |column_summary| column_summary.null_share);
         found.width = summary.map_or_else(|| average_width(values, type_oid), |column_summary| column_summary.width);
-        let mut distribution = for_type(&found, values, (type_oid, collator), rows, target)?;
+        let mut distribution = for_type(&found, values, type_oid, collator, rows, target)?;
         let mut listed = Vec::new();
         for number in distribution.common.iter_mut().chain(&mut distribution.bounds) {
             listed.push(pg::io::send(type_oid, &values[ranks.first_rows[*number as usize]])?);

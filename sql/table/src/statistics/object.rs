@@ -46,7 +46,8 @@ pub(super) fn ranked(values: &[Value], type_oid: u32, collator: Option<Collator>
 pub(super) fn for_type(
     found: &Distribution,
     values: &[Value],
-    (type_oid, collator): (u32, Option<Collator>),
+    type_oid: u32,
+    collator: Option<Collator>,
     rows: f64,
     target: u32,
 ) -> SqlResult<Distribution> {
@@ -157,7 +158,7 @@ impl Definition {
         let mut data = MultivariateStatistics::new(&all_ranks, rows, self.kinds, target);
         for (at, key) in self.keys.iter().enumerate() {
             let type_oid = key.gives().pg_type.oid();
-            data.keys[at] = for_type(&data.keys[at], &all_values[at], (type_oid, key.collator()), rows as f64, target)?;
+            data.keys[at] = for_type(&data.keys[at], &all_values[at], type_oid, key.collator(), rows as f64, target)?;
             let listed = data.renumber(at).into_iter().map(|rank| all_ranks[at].first_rows[rank as usize]);
             data.keys[at].values =
                 listed.map(|row| pg::io::send(type_oid, &all_values[at][row])).collect::<pg::Result<_>>()?;

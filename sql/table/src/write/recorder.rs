@@ -301,7 +301,7 @@ impl State {
 
     fn write_note(&mut self, txn: &Txn, sequence: u64, note: Note) -> SqlResult<()> {
         self.note_count += 1;
-        decoding_notes::write(txn, (self.database, self.note_count), sequence, note)
+        decoding_notes::write(txn, self.database, self.note_count, sequence, note)
     }
 
     /// Notes the definitions in which the transaction's catalog differs from the noted one.

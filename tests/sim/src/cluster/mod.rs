@@ -167,7 +167,8 @@ impl<S: SystemUnderTest> Cluster<S> {
     /// that node has restarted since the messages were sent.
     fn send_raft(
         self: &Arc<Self>,
-        (from, to): (NodeIndex, NodeIndex),
+        from: NodeIndex,
+        to: NodeIndex,
         messages: &[RaftMessage],
         deliver: impl Fn(S::Incarnation) + Send + Sync + 'static,
     ) {
@@ -185,7 +186,8 @@ impl<S: SystemUnderTest> Cluster<S> {
     /// starts.
     fn send_snapshot(
         self: &Arc<Self>,
-        (from, to): (NodeIndex, NodeIndex),
+        from: NodeIndex,
+        to: NodeIndex,
         snapshot: OutgoingSnapshot,
         begin: impl FnOnce(S::Incarnation) -> Result<SnapshotReceiver, String> + Send + 'static,
     ) {
@@ -200,7 +202,8 @@ impl<S: SystemUnderTest> Cluster<S> {
     /// a paused callee would neither answer nor break the connection.
     async fn call<Answer, Serving>(
         self: &Arc<Self>,
-        (from, owner): (NodeIndex, Owner),
+        from: NodeIndex,
+        owner: Owner,
         to: NodeIndex,
         label: &'static str,
         limit: Duration,

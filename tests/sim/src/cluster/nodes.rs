@@ -268,7 +268,7 @@ impl<T: Application> FrameSender for SimFrameSender<T> {
     fn send(&self, address: &str, frame: RaftFrame) {
         let (Some(cluster), Some(to)) = (self.cluster.upgrade(), index_of(address)) else { return };
         let messages = frame.messages.clone();
-        cluster.send_raft((self.from, to), &messages, move |incarnation| {
+        cluster.send_raft(self.from, to, &messages, move |incarnation| {
             // Ignore the error: the receiving node itself logs the Raft messages that it refuses.
             let _ = incarnation.node.raft(frame.clone());
         });
@@ -276,7 +276,7 @@ impl<T: Application> FrameSender for SimFrameSender<T> {
 
     fn send_snapshot(&self, address: &str, head: SnapshotHead, snapshot: OutgoingSnapshot) {
         let (Some(cluster), Some(to)) = (self.cluster.upgrade(), index_of(address)) else { return };
-        cluster.send_snapshot((self.from, to), snapshot, move |incarnation| incarnation.node.receive_snapshot(head));
+        cluster.send_snapshot(self.from, to, snapshot, move |incarnation| incarnation.node.receive_snapshot(head));
     }
 }
 
@@ -302,8 +302,7 @@ impl<T: Application> SimRpc<T> {
         let unreachable = || CallError::Unreachable(format!("{address} refuses connections"));
         let cluster = self.cluster.upgrade().ok_or_else(unreachable)?;
         let to = index_of(address).ok_or_else(unreachable)?;
-        let answer =
-            cluster.call((self.from, self.owner), to, label, limit, |incarnation| serve(incarnation.node)).await;
+        let answer = cluster.call(self.from, self.owner, to, label, limit, |incarnation| serve(incarnation.node)).await;
         answer.map_err(|failure| match failure {
             CallFailure::Unreachable => unreachable(),
             CallFailure::Lost => CallError::Lost(format!("no answer from {address} within {limit:?}")),

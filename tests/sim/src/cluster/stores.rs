@@ -128,7 +128,7 @@ impl Transport for SimTransport {
         let Some(cluster) = self.cluster.upgrade() else { return };
         let frame = RaftFrame { from_store: store_of(self.from).0, to_store: to.0, messages, ..Default::default() };
         let messages = frame.messages.clone();
-        cluster.send_raft((self.from, node_of(to)), &messages, move |host| {
+        cluster.send_raft(self.from, node_of(to), &messages, move |host| {
             host.handle().deliver(frame.clone());
         });
     }
@@ -136,7 +136,7 @@ impl Transport for SimTransport {
     fn send_snapshot(&self, snapshot: OutgoingSnapshot) {
         let Some(cluster) = self.cluster.upgrade() else { return };
         let (to, message) = (node_of(snapshot.to()), snapshot.message().clone());
-        cluster.send_snapshot((self.from, to), snapshot, move |host| host.handle().receive_snapshot(message));
+        cluster.send_snapshot(self.from, to, snapshot, move |host| host.handle().receive_snapshot(message));
     }
 }
 
@@ -185,7 +185,7 @@ impl StoresClient {
         if node == self.node {
             return Some(serve(self.cluster.life(node)?).await);
         }
-        self.cluster.call((self.node, self.owner), node, "call", CALL_PATIENCE, serve).await.ok()
+        self.cluster.call(self.node, self.owner, node, "call", CALL_PATIENCE, serve).await.ok()
     }
 
     /// Returns the region that holds a register's key. Asks the store of `node` unless the region is cached.

@@ -71,7 +71,7 @@ impl DatabaseCopy<'_> {
             for old in partitions {
                 let (stored, rewrite) = (self.stored(old)?, self.conversion(old, &new));
                 let mut copier =
-                    RowCopier::new((self.gateway, self.backend), &stored, rewrite, settings.clone(), &settings);
+                    RowCopier::new(self.gateway, self.backend, &stored, rewrite, settings.clone(), &settings);
                 let writer = writer.get_or_insert_with(|| copier.writer(Xmin::FROZEN));
                 while let Some(rows) = cursor.next_in(&old.rows()).await? {
                     read += if old.id == partition.id { rows.len() } else { 0 };

@@ -359,7 +359,7 @@ impl DatabaseCopy<'_> {
     async fn copy_table(&mut self, old: &TableDescriptor, cursor: &mut Cursor<'_>) -> SqlResult<Table> {
         let (stored, rewrite) = (self.stored(old)?, self.add_table(old)?);
         let (new, settings) = (rewrite.new.clone(), self.owner_settings(old));
-        let mut copier = RowCopier::new((self.gateway, self.backend), &stored, rewrite, settings.clone(), &settings);
+        let mut copier = RowCopier::new(self.gateway, self.backend, &stored, rewrite, settings.clone(), &settings);
         let mut writer = copier.writer(Xmin::FROZEN);
         while let Some(rows) = cursor.next_in(&old.rows()).await? {
             copier.copy_rows(&mut writer, &rows).await?;

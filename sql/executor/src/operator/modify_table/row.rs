@@ -117,7 +117,7 @@ impl<'a> ModifyTableCall<'a, '_> {
                 Outcome::Skipped => key,
                 Outcome::Stale(RowVersion::SelfModified(change)) => return self.self_modified(change).map(|()| false),
                 Outcome::Stale(RowVersion::Updated(key, value)) => {
-                    self.state.rows.replace(&node.input, identity, table.table(), (&key, &value), self.execution)?;
+                    self.state.rows.replace(&node.input, identity, table.table(), &key, &value, self.execution)?;
                     if recheck(&node.recheck, &node.input, self.execution)? {
                         continue;
                     }

@@ -50,7 +50,7 @@ impl CorrectionMerge {
         let (target, mut extra) = (Target::of(&node.table), Vec::new());
         for row in &corrections.extra {
             let key = if row.is_dead { dead_key(&row.key) } else { row.key.clone() };
-            let place = place_of(node, &target, (&row.key, &row.value), execution)?;
+            let place = place_of(node, &target, &row.key, &row.value, execution)?;
             extra.extend(place.map(|place| OrderedRow { place, key, value: row.value.clone() }));
         }
         extra.sort_by(|a, b| a.place.cmp(&b.place));
@@ -94,7 +94,7 @@ impl CorrectionMerge {
             return Ok(());
         }
         let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
-        let place = place_of(node, &self.target, (&key, &value), execution)?.unwrap_or_default();
+        let place = place_of(node, &self.target, &key, &value, execution)?.unwrap_or_default();
         while let Some((range, rows)) = self.spans.front_mut() {
             if range.contains(&place) {
                 let count = rows.partition_point(|row| (row.place <= place) != is_backward(node));
@@ -130,7 +130,8 @@ fn is_backward(node: &Scan) -> bool {
 fn place_of(
     node: &Scan,
     target: &Target,
-    (key, value): (&Bytes, &Bytes),
+    key: &Bytes,
+    value: &Bytes,
     execution: &Execution,
 ) -> SqlResult<Option<Bytes>> {
     let Access::Index(scan) = &node.access else { return Ok(Some(key.clone())) };

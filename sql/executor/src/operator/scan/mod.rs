@@ -98,7 +98,7 @@ impl Operator for ScanState {
             }
             Access::Nearest(scan) => {
                 count_scan(&node, Some(&*scan.index), false, execution);
-                self.nearest = Some(Box::new(NearestRows::new(&node, scan, (demand, rows), execution)?));
+                self.nearest = Some(Box::new(NearestRows::new(&node, scan, demand, rows, execution)?));
                 IndexCursor::default()
             }
             Access::KeySet(set) => {

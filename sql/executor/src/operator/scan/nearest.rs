@@ -102,7 +102,8 @@ impl NearestRows {
     pub(super) fn new(
         node: &Scan,
         scan: &NearestScan,
-        (demand, batch_rows): (Demand, usize),
+        demand: Demand,
+        batch_rows: usize,
         execution: &mut Execution,
     ) -> SqlResult<Self> {
         let query = scan.definition.send(&execution.eval(&scan.query)?)?.map(Bytes::from);
@@ -143,7 +144,7 @@ impl NearestRows {
         self.batch.clear();
         while self.batch.is_empty() {
             match &mut self.phase {
-                &mut Phase::Search { count, breadth } => self.search(node, scan, (count, breadth), execution)?,
+                &mut Phase::Search { count, breadth } => self.search(node, scan, count, breadth, execution)?,
                 Phase::Sort => self.phase = Phase::Sorted(Box::new(self.sort(node, scan, execution)?)),
                 Phase::Sorted(sorter) => {
                     // A corrected row needs a cursor of its own, so rows are then taken one by one.
@@ -190,7 +191,8 @@ impl NearestRows {
         &mut self,
         node: NodeRef<Scan>,
         scan: &NearestScan,
-        (count, breadth): (usize, u32),
+        count: usize,
+        breadth: u32,
         execution: &mut Execution,
     ) -> SqlResult<()> {
         self.phase = Phase::Sort;

@@ -107,7 +107,7 @@ impl Output {
         };
         self.early.decode(key, value, &mut execution.state.registers)?;
         if self.has_system_columns {
-            assign_system_columns(node, (key, value), &mut self.locators, &mut execution.state.registers)?;
+            assign_system_columns(node, key, value, &mut self.locators, &mut execution.state.registers)?;
         }
         if !execution.passes(&node.filter[..node.filter.len() - usize::from(skips_last_condition)])? {
             return Ok(false);
@@ -156,7 +156,8 @@ fn filter_reads(node: &Scan, register: usize) -> bool {
 
 fn assign_system_columns(
     node: &Scan,
-    (key, value): (&[u8], &[u8]),
+    key: &[u8],
+    value: &[u8],
     locators: &mut Option<Box<CtidState>>,
     registers: &mut [Value],
 ) -> SqlResult<()> {

@@ -170,7 +170,8 @@ impl AnalyzerCatalog {
     fn expressions_with_casts(
         &self,
         kind: TextKind,
-        (statement, from): (&str, &str),
+        statement: &str,
+        from: &str,
         session_snapshot: &SessionSnapshot,
     ) -> Result<Option<String>> {
         let runtime = Runtime::naming(session_snapshot, self);
@@ -245,7 +246,7 @@ impl AnalyzerCatalog {
             }
             _ => {}
         }
-        if let Some(text) = names.expressions_with_casts(kind, (&statement, &from), &session_snapshot)? {
+        if let Some(text) = names.expressions_with_casts(kind, &statement, &from, &session_snapshot)? {
             return self.rewrite_text(id, (kind, &text), &session_snapshot, new);
         }
         let runtime = Runtime::naming(&session_snapshot, &names);
@@ -308,7 +309,7 @@ impl AnalyzerCatalog {
     /// such as `'1'::int4`, so that the literal keeps its current type.
     ///
     /// Except in a default, no cast is added if both the literal's type and `to` are `text` or `varchar`.
-    pub fn with_literal_types(&self, table: u32, (kind, text): (TextKind, &str), to: u32) -> Result<String> {
+    pub fn with_literal_types(&self, table: u32, kind: TextKind, text: &str, to: u32) -> Result<String> {
         let Rewrite { references, statement, .. } =
             self.rewrite_text(Some(table), (kind, text), &SessionSnapshot::without_path(), self)?;
         let (statement, expressions) = kind.parse(&statement[kind.prefix().len()..])?;

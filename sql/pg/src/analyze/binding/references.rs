@@ -276,11 +276,11 @@ impl<'a> ReferenceCollector<'a> {
         self.found.has_caseless_text |= base_type::below(expr.ty).is_some_and(|(_, base)| base.is_text);
         match &expr.kind {
             ExprKind::Func(Func { oid, args, form: FuncForm::Operator(operator), .. }) => {
-                self.operator(expr, (Some(*operator), *oid), args);
+                self.operator(expr, Some(*operator), *oid, args);
             }
             ExprKind::ScalarArrayOp { func: function, args, .. }
             | ExprKind::NullIf { equal: function, args }
-            | ExprKind::Distinct { equal: function, args, .. } => self.operator(expr, (None, *function), args),
+            | ExprKind::Distinct { equal: function, args, .. } => self.operator(expr, None, *function, args),
             ExprKind::Func(Func { oid, form: FuncForm::Call | FuncForm::SqlSyntax, .. }) => self.call(expr, *oid),
             ExprKind::Agg(call) => self.call(expr, call.oid),
             ExprKind::Window(call) => self.call(expr, call.oid),
@@ -329,7 +329,7 @@ impl<'a> ReferenceCollector<'a> {
 
     /// Records the use of an operator. `operator` is `None` for IN, NULLIF and IS DISTINCT FROM, whose analysed nodes
     /// keep only the oid of the operator's function.
-    fn operator(&mut self, expr: &Expr, (operator, function): (Option<u32>, u32), operands: &[Expr]) {
+    fn operator(&mut self, expr: &Expr, operator: Option<u32>, function: u32, operands: &[Expr]) {
         self.feature(Feature::Function(function));
         let catalog = self.catalog;
         let by_function = || catalog.operators().filter(|row| row.code == function).map(|row| row.oid).collect();

@@ -154,7 +154,7 @@ fn clauses(action: &mut Node) -> Result<(&mut List, &mut Option<Node>)> {
 impl BoundRules<'_> {
     /// Applies the rules to `statement`. Returns the statements that run in its place, or `None` if no rule applies.
     pub(crate) fn rewrite(&self, statement: &Node) -> Result<Option<Vec<ProductQuery>>> {
-        let mut products = self.expand(statement.clone(), (Origin::Client, 0), &mut Vec::new())?;
+        let mut products = self.expand(statement.clone(), Origin::Client, 0, &mut Vec::new())?;
         if matches!(&products[..], [ProductQuery { origin: Origin::Client, remainder: None, .. }]) {
             return Ok(None);
         }
@@ -184,7 +184,8 @@ impl BoundRules<'_> {
     fn expand(
         &self,
         stmt: Node,
-        (origin, rule_relation): (Origin, u32),
+        origin: Origin,
+        rule_relation: u32,
         active: &mut Vec<(u32, u8)>,
     ) -> Result<Vec<ProductQuery>> {
         // The catalog's rules have no actions, so this gives at most the statement itself.
@@ -214,7 +215,7 @@ impl BoundRules<'_> {
                 }
                 let action = self.action_for_statement(&stmt, action.clone(), definition.whereClause.as_ref())?;
                 active.push((rule.relation, rule.event));
-                products.extend(self.expand(action, (origin, rule.relation), active)?);
+                products.extend(self.expand(action, origin, rule.relation, active)?);
                 active.pop();
             }
         }

@@ -151,7 +151,8 @@ impl Subject<'_> {
     pub(super) fn each_candidate(
         &self,
         tree: &mut Node,
-        (chooser, types): (&CastResolver<'_>, &OperandTypes),
+        chooser: &CastResolver<'_>,
+        types: &OperandTypes,
         visit: &mut dyn FnMut(Site<'_>, usize, KnownTypes),
     ) {
         let mut next = 0;
@@ -177,7 +178,7 @@ impl Subject<'_> {
     ) -> (Node, Vec<(usize, Option<u32>)>) {
         let (mut tree, mut probes) = (tree.clone(), Vec::new());
         pin_names(&mut tree);
-        self.each_candidate(&mut tree, (chooser, types), &mut |site, first, known_types| {
+        self.each_candidate(&mut tree, chooser, types, &mut |site, first, known_types| {
             let chosen = chooser.conversions(&site.rule, &completed(&site.rule, &known_types)).unwrap_or_default();
             for (at, operand) in
                 site.operands.into_iter().enumerate().filter(|(_, candidate)| self.evident_type(candidate).is_none())

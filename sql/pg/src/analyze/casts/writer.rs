@@ -134,7 +134,7 @@ impl AnalyzerCatalog {
         }
         let mut converted = Vec::new();
         let mut outcome = Ok(());
-        subject.each_candidate(&mut tree.clone(), (&chooser, &types), &mut |site, _, known_types| {
+        subject.each_candidate(&mut tree.clone(), &chooser, &types, &mut |site, _, known_types| {
             let is_explicit = matches!(site.rule, Rule::Target(_, rupg_analyze::Context::Explicit));
             // The analyser itself converts through text, where that is written out.
             let is_needed = |conversion: &Conversion<'_>| {

@@ -248,7 +248,8 @@ impl AnalyzerCatalog {
     /// with a locale in any other definition of a type.
     pub(crate) fn take_domain_collation(
         &self,
-        (node, text): (&mut Node, &str),
+        node: &mut Node,
+        text: &str,
         session_snapshot: &SessionSnapshot,
     ) -> Result<Option<Collation>> {
         let clause = match node {

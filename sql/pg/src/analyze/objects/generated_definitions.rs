@@ -193,7 +193,7 @@ impl AnalyzerCatalog {
         if let Some(class) = text_search::class_of(class.object_type()) {
             return Some(self.find_text_search(class, Some(name), session_snapshot));
         }
-        if let Some(found) = self.altered_class_or_family((class.object_type(), name), session_snapshot) {
+        if let Some(found) = self.altered_class_or_family(class.object_type(), name, session_snapshot) {
             return Some(found.map(|object| object.oid));
         }
         let (Class::Statistics, Node::List(parts)) = (class, name) else { return None };

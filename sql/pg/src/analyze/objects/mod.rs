@@ -633,7 +633,7 @@ impl AnalyzerCatalog {
         let with_default = self.with_base_default(&parsed.node, session_snapshot);
         let node = linked.as_ref().map(|linked| &linked.node).or(with_default.as_ref()).unwrap_or(&parsed.node);
         let mut node = node.clone();
-        let collation = self.take_domain_collation((&mut node, parsed.text()), session_snapshot)?;
+        let collation = self.take_domain_collation(&mut node, parsed.text(), session_snapshot)?;
         let node = &node;
         let mut defined = rupg_analyze::define(node, parsed.text(), &runtime, &mut changed, OWNER);
         defined.messages.extend(runtime.warnings.take().into_iter().map(rupg_analyze::Message::Warning));

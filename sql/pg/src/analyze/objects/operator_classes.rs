@@ -351,7 +351,8 @@ impl AnalyzerCatalog {
     pub(crate) fn find_class_or_family(
         &self,
         system_table: u32,
-        (method, name): (u32, &[Option<Node>]),
+        method: u32,
+        name: &[Option<Node>],
         session_snapshot: &SessionSnapshot,
     ) -> Option<u32> {
         let (catalog, (schema, name), runtime) =
@@ -379,7 +380,8 @@ impl AnalyzerCatalog {
     /// with 42704 if it does not exist, and with 0A000 if it is built in or belongs to an extension.
     pub(crate) fn altered_class_or_family(
         &self,
-        (kind, name): (ObjectType, &Node),
+        kind: ObjectType,
+        name: &Node,
         session_snapshot: &SessionSnapshot,
     ) -> Option<Result<ObjRef>> {
         let (system_table, noun) = match kind {
@@ -394,7 +396,7 @@ impl AnalyzerCatalog {
         let Some(method_oid) = method_oid.or_else(|| extensions::access_method(&method)) else {
             return undefined(format!("access method \"{method}\" does not exist"));
         };
-        let Some(oid) = self.find_class_or_family(system_table, (method_oid, name), session_snapshot) else {
+        let Some(oid) = self.find_class_or_family(system_table, method_oid, name, session_snapshot) else {
             let name = words(name).join(".");
             return undefined(format!("{noun} \"{name}\" does not exist for access method \"{method}\""));
         };
@@ -414,7 +416,7 @@ impl AnalyzerCatalog {
         let found = comment
             .object
             .as_ref()
-            .and_then(|name| self.altered_class_or_family((comment.objtype, name), session_snapshot));
+            .and_then(|name| self.altered_class_or_family(comment.objtype, name, session_snapshot));
         let Some(object) = found.transpose()? else { return Ok(false) };
         let text = comment.comment.as_deref().filter(|text| !text.is_empty()).map(str::to_owned);
         self.catalog_mut().set_description(object, text);

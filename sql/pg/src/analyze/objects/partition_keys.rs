@@ -46,8 +46,8 @@ impl AnalyzerCatalog {
             let Node::PartitionElem(element) = element else { continue };
             let alias = name_of(&element.opclass).0.and_then(|schema| aliases::ids(&format!("{schema}.c")).pop_first());
             let found = alias.map(oid_of_relation);
-            let found = found
-                .or_else(|| self.find_class_or_family(PG_OPCLASS, (method, &element.opclass[..]), session_snapshot));
+            let found =
+                found.or_else(|| self.find_class_or_family(PG_OPCLASS, method, &element.opclass[..], session_snapshot));
             let Some(class) = found.and_then(|oid| user_class(new.catalog(), oid)) else { continue };
             if class.default {
                 return Err(not_yet("a user-defined default operator class in a partition key"));

@@ -82,7 +82,7 @@ fn with_named(text: &str, change: impl Fn(&str) -> Option<String>) -> Result<Str
 /// Returns `text` with the schema `old` renamed to `new`. `members` holds the names of the objects in that schema.
 ///
 /// If `text` also has a table or an alias called `old`, then `old.x` is changed only where `x` is in `members`.
-pub fn with_renamed(text: &str, (old, new): (&str, &str), members: &BTreeSet<&str>) -> Result<String> {
+pub fn with_renamed(text: &str, old: &str, new: &str, members: &BTreeSet<&str>) -> Result<String> {
     let words = words(text)?;
     let is_schema = |place: usize| at(&words, place.wrapping_sub(1)) == "schema";
     let qualifies = |place: usize| at(&words, place + 1) == ".";
@@ -92,7 +92,7 @@ pub fn with_renamed(text: &str, (old, new): (&str, &str), members: &BTreeSet<&st
         is_schema(place) || (qualifies(place) && is_first && (!is_shared || members.contains(at(&words, place + 2))))
     };
     let text = replaced(text, &words, |place| (at(&words, place) == old && means_schema(place)).then(|| quoted(new)));
-    with_named(&text, |name| with_renamed(name, (old, new), members).ok())
+    with_named(&text, |name| with_renamed(name, old, new, members).ok())
 }
 
 /// Returns the names of the schemas that an object may have been in before ALTER … SET SCHEMA, as found in its stored
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn only_what_means_the_schema_is_renamed() {
-        let renamed = |text| with_renamed(text, ("app", "New"), &BTreeSet::from(["app", "f", "s"])).expect("tokens");
+        let renamed = |text| with_renamed(text, "app", "New", &BTreeSet::from(["app", "f", "s"])).expect("tokens");
         for (original, now) in [
             (
                 "APP.f('app.s') || nextval('app.s' /*pg_object_7*/)",

@@ -259,7 +259,7 @@ pub(crate) fn input(oid: u32, text: &str, session: &dyn rupg_func::Session) -> R
 }
 
 /// Changes the error for an unknown name of `regclass` or its kin to 3F000 if its schema is unknown too.
-pub(crate) fn with_missing_schema(error: Error, (type_oid, text): (u32, &str), env: &dyn rupg_analyze::Env) -> Error {
+pub(crate) fn with_missing_schema(error: Error, type_oid: u32, text: &str, env: &dyn rupg_analyze::Env) -> Error {
     use rupg_types::oid::{REGCLASS, REGCOLLATION, REGCONFIG, REGDICTIONARY, REGOPER, REGPROC, REGPROCEDURE};
     let name = match type_oid {
         REGPROCEDURE => text.split('(').next().unwrap_or(text),

@@ -54,13 +54,13 @@ pub(in crate::extensions) const FUNCTIONS: [(&str, Body); 18] = [
     ("type_in", |call, arguments| forms::input(call.ret, text(arguments, 0), -1, call.session)),
     ("type_out", |_, arguments| Ok(Value::text(text(arguments, 0)))),
     ("type_send", |call, arguments| Ok(forms::sendable(type_at(call, 0), &value_at(arguments, 0))?.into_owned())),
-    ("type_cmp", |call, arguments| Ok(Value::Int4(order(call, arguments, (0, 1))? as i32))),
-    ("type_eq", |call, arguments| Ok(Value::Bool(order(call, arguments, (0, 1))?.is_eq()))),
-    ("type_ne", |call, arguments| Ok(Value::Bool(order(call, arguments, (0, 1))?.is_ne()))),
-    ("type_lt", |call, arguments| Ok(Value::Bool(order(call, arguments, (0, 1))?.is_lt()))),
-    ("type_le", |call, arguments| Ok(Value::Bool(order(call, arguments, (0, 1))?.is_le()))),
-    ("type_gt", |call, arguments| Ok(Value::Bool(order(call, arguments, (0, 1))?.is_gt()))),
-    ("type_ge", |call, arguments| Ok(Value::Bool(order(call, arguments, (0, 1))?.is_ge()))),
+    ("type_cmp", |call, arguments| Ok(Value::Int4(order(call, arguments, 0, 1)? as i32))),
+    ("type_eq", |call, arguments| Ok(Value::Bool(order(call, arguments, 0, 1)?.is_eq()))),
+    ("type_ne", |call, arguments| Ok(Value::Bool(order(call, arguments, 0, 1)?.is_ne()))),
+    ("type_lt", |call, arguments| Ok(Value::Bool(order(call, arguments, 0, 1)?.is_lt()))),
+    ("type_le", |call, arguments| Ok(Value::Bool(order(call, arguments, 0, 1)?.is_le()))),
+    ("type_gt", |call, arguments| Ok(Value::Bool(order(call, arguments, 0, 1)?.is_gt()))),
+    ("type_ge", |call, arguments| Ok(Value::Bool(order(call, arguments, 0, 1)?.is_ge()))),
 ];
 
 impl Function {
@@ -110,7 +110,7 @@ fn key(call: &Call<'_>, arguments: &[Value], at: usize) -> Result<Value> {
 }
 
 /// Compares two non-NULL arguments, given by their positions, by their sort keys.
-fn order(call: &Call<'_>, arguments: &[Value], (left, right): (usize, usize)) -> Result<Ordering> {
+fn order(call: &Call<'_>, arguments: &[Value], left: usize, right: usize) -> Result<Ordering> {
     let of = key_type(type_at(call, left));
     rupg_func::compare(of, &key(call, arguments, left)?, of, &key(call, arguments, right)?)
 }
@@ -165,7 +165,7 @@ fn fold_wide(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn null_if(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let is_equal = !arguments.iter().any(Value::is_null) && order(call, arguments, (0, 1))?.is_eq();
+    let is_equal = !arguments.iter().any(Value::is_null) && order(call, arguments, 0, 1)?.is_eq();
     Ok(if is_equal { Value::Null } else { value_at(arguments, 0) })
 }
 
@@ -173,7 +173,7 @@ fn extreme(call: &Call<'_>, arguments: &[Value], ordering: Ordering) -> Result<V
     let mut places = (0..arguments.len()).filter(|at| !arguments[*at].is_null());
     let Some(mut best) = places.next() else { return Ok(Value::Null) };
     for at in places {
-        if order(call, arguments, (at, best))? == ordering {
+        if order(call, arguments, at, best)? == ordering {
             best = at;
         }
     }

@@ -338,7 +338,8 @@ impl FunctionCall<'_, '_> {
     /// Fails with 42702 if a name is both a variable and a column. The position of an error refers to `text`.
     pub(super) fn bind<T>(
         &self,
-        (text, mut tree): (&str, Node),
+        text: &str,
+        mut tree: Node,
         scope: plpgsql::Scope,
         mut analyse: impl FnMut(&str, &[u32]) -> Result<T>,
     ) -> Result<(T, VariableBinding, Edits)> {

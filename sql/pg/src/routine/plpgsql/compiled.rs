@@ -110,7 +110,8 @@ impl CompiledFunction {
     pub(super) fn of(
         frame: &Frame<'_>,
         function: &Function,
-        (arguments, result_type): (&[u32], u32),
+        arguments: &[u32],
+        result_type: u32,
         collation: Option<u32>,
         trigger: Option<u32>,
     ) -> Result<Rc<Self>> {
@@ -263,7 +264,7 @@ impl CompiledFunction {
         let mut cached = self.table.borrow_mut();
         let shape = cached.take().filter(is_current).unwrap_or_else(|| {
             let fields = columns().map(|(name, oid, type_mod)| Field { name: name.clone(), oid, type_mod });
-            RowShape::of_relation(frame, (table.row_type, table.oid), fields.collect())
+            RowShape::of_relation(frame, table.row_type, table.oid, fields.collect())
         });
         Rc::clone(cached.insert(shape))
     }

@@ -308,7 +308,7 @@ impl FunctionCall<'_, '_> {
                 return Ok((parsed, Vec::new()));
             };
             let analyse = |text: &str, types: &[u32]| Query::analyse(self.frame, &parse_one(text)?, types);
-            let (_, binding, edits) = self.bind((&query, parse_one(&query)?.node), sql.scope, analyse)?;
+            let (_, binding, edits) = self.bind(&query, parse_one(&query)?.node, sql.scope, analyse)?;
             let typed = |(value, argument): (Value, &Parameter)| TypedValue {
                 value,
                 oid: argument.oid,

@@ -80,13 +80,14 @@ impl<'a, 'b> FunctionCall<'a, 'b> {
 pub(super) fn function(
     frame: &Frame<'_>,
     known_function: &Function,
-    (types, result_type): (&[u32], u32),
+    types: &[u32],
+    result_type: u32,
     arguments: &[Value],
     list: Option<Vec<Field>>,
 ) -> Result<ResultSet> {
     let collation = collations::of_routine(known_function.argtypes.len(), types).1;
     let types = types.get(..known_function.argtypes.len()).unwrap_or(types);
-    let function = CompiledFunction::of(frame, known_function, (types, result_type), collation, None)?;
+    let function = CompiledFunction::of(frame, known_function, types, result_type, collation, None)?;
     let mut call = FunctionCall::new(frame, &function, CallResult::of_function(frame, &function, list)?);
     let outputs = function.outputs.iter().map(|id| (*id, Value::Null, oid::RECORD));
     let inputs = function.inputs.iter().zip(arguments).zip(types).map(|((id, value), of)| (*id, value.clone(), *of));
@@ -119,7 +120,7 @@ pub(super) fn trigger(
         let generated = row.iter_mut().zip(&table.columns).filter(|(_, column)| column.generated != 0);
         generated.for_each(|(value, _)| *value = Value::Null);
     }
-    let function = CompiledFunction::of(frame, known_function, (&[], oid::TRIGGER), None, Some(trigger.oid))?;
+    let function = CompiledFunction::of(frame, known_function, &[], oid::TRIGGER, None, Some(trigger.oid))?;
     let shape = function.table_shape(frame, table);
     let mut call = FunctionCall::new(frame, &function, CallResult::of_trigger(Rc::clone(&shape)));
     call.system_columns = &system_columns;
@@ -149,7 +150,7 @@ pub(super) fn trigger(
 
 /// Runs the function of an event trigger. `variables` are the values of `TG_EVENT` and `TG_TAG`.
 pub(super) fn event_trigger(frame: &Frame<'_>, known_function: &Function, variables: [&str; 2]) -> Result<()> {
-    let function = CompiledFunction::of(frame, known_function, (&[], oid::VOID), None, Some(0))?;
+    let function = CompiledFunction::of(frame, known_function, &[], oid::VOID, None, Some(0))?;
     let mut call = FunctionCall::new(frame, &function, CallResult::of_function(frame, &function, None)?);
     call.values.iter_mut().zip(variables).for_each(|(variable, value)| *variable = Value::text(value));
     call.run().map(drop)

@@ -463,7 +463,7 @@ impl FunctionCall<'_, '_> {
             return Ok(None);
         }
         let analyse = |text: &str, types: &[u32]| Query::analyse(self.frame, &parse_one(text)?, types);
-        let (statements, binding, _) = self.bind((text, parsed.node.clone()), sql.scope, analyse)?;
+        let (statements, binding, _) = self.bind(text, parsed.node.clone(), sql.scope, analyse)?;
         let query = Query::new(self.frame, &parsed, statements, false).map_err(|error| error.with_position(None))?;
         let bound = BoundQuery::new(self.frame, query, binding, sql.mode)?;
         let literal = only_literal(&parsed).filter(|_| sql.mode == SqlMode::Assignment && bound.simple.is_some());

@@ -74,7 +74,7 @@ impl RowShape {
     }
 
     /// Returns the shape of the row type `of`, whose fields are the columns of `relation`.
-    pub(super) fn of_relation(frame: &Frame<'_>, (type_oid, relation): (u32, u32), fields: Vec<Field>) -> Rc<Self> {
+    pub(super) fn of_relation(frame: &Frame<'_>, type_oid: u32, relation: u32, fields: Vec<Field>) -> Rc<Self> {
         let view = frame.view();
         let collation = |(at, field): (usize, &Field)| view.names.column_collation((relation, at), field.oid);
         let collations =
@@ -117,7 +117,7 @@ impl RowShape {
         let unknown = || Error::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {type_oid} does not exist"));
         let fields = rupg_analyze::row_type_fields(&*frame.runtime(), base).ok_or_else(unknown)?;
         let fields = fields.into_iter().map(|(name, oid, type_mod)| Field { name, oid, type_mod }).collect();
-        let shape = RowShape::of_relation(frame, (base, types::row(base).map_or(0, |row| row.relid)), fields);
+        let shape = RowShape::of_relation(frame, base, types::row(base).map_or(0, |row| row.relid), fields);
         view.types.shapes.borrow_mut().insert(type_oid, Rc::clone(&shape));
         Ok(shape)
     }

@@ -84,7 +84,7 @@ pub(super) fn call(runtime: &Runtime<'_>, name: &str, arguments: &[Value]) -> Re
             let described = has_schema.then(|| schema::of_result(&mapping, &columns)).transpose()?;
             if has_data {
                 let nesting = Nesting::Outermost(described.as_deref());
-                mapping.rows(runtime, (&columns, &rows), None, nesting, &mut out)?;
+                mapping.rows(runtime, &columns, &rows, None, nesting, &mut out)?;
             }
             Ok(described)
         })?,
@@ -224,7 +224,8 @@ impl XmlMapping<'_, '_> {
     fn rows(
         &self,
         runtime: &Runtime<'_>,
-        (columns, rows): (&[Column], &[Vec<Value>]),
+        columns: &[Column],
+        rows: &[Vec<Value>],
         table: Option<&str>,
         nesting: Nesting<'_>,
         out: &mut String,
@@ -263,13 +264,13 @@ impl XmlMapping<'_, '_> {
         let rows = Rows::from_iter((0..batch.count).map(|_| values.by_ref().take(columns.len()).collect()));
         let session_snapshot = self.runtime.current_session_snapshot();
         let runtime = Runtime::new(&session_snapshot, statement.names(), self.runtime.host());
-        self.rows(&runtime, (&columns, &rows), None, Nesting::Outermost(None), out)
+        self.rows(&runtime, &columns, &rows, None, Nesting::Outermost(None), out)
     }
 
     fn table(&self, table: &Relation, nesting: Nesting<'_>, out: &mut String) -> Result<()> {
         let name = element_name(&table.name);
         self.run(&table.query(), |runtime, columns, rows| {
-            self.rows(runtime, (&columns, &rows), Some(&name), nesting, out)
+            self.rows(runtime, &columns, &rows, Some(&name), nesting, out)
         })
     }
 

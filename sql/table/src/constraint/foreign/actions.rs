@@ -99,7 +99,8 @@ impl ConstraintEnforcer<'_> {
     pub(in crate::constraint) async fn run_action(
         &self,
         queue: &mut EventQueue,
-        (child, key): (&Table, &ForeignKeyDescriptor),
+        child: &Table,
+        key: &ForeignKeyDescriptor,
         mut events: Vec<Event>,
         settings: &FormatSettings,
     ) -> SqlResult<()> {

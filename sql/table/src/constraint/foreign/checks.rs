@@ -36,7 +36,7 @@ impl ConstraintEnforcer<'_> {
             if let EventKind::Reference { row_key, values } = &event.kind
                 && needs_parent(key, values)
             {
-                let position = parent_values((child, parent), key, values)?.map(|values| {
+                let position = parent_values(child, parent, key, values)?.map(|values| {
                     *positions.entry(name_of(&values, &encodings)).or_insert_with(|| {
                         searched.push(values);
                         searched.len() - 1
@@ -99,7 +99,8 @@ impl ConstraintEnforcer<'_> {
     pub(in crate::constraint) async fn check_removals(
         &self,
         parent: &Table,
-        (child, key): (&Table, &ForeignKeyDescriptor),
+        child: &Table,
+        key: &ForeignKeyDescriptor,
         events: &[Event],
     ) -> SqlResult<()> {
         let catalog = &self.state.catalog;
@@ -118,7 +119,7 @@ impl ConstraintEnforcer<'_> {
         let child_keys =
             gone.filter_map(|(old, _)| self.of_children(child, key, old).transpose()).collect::<SqlResult<Vec<_>>>()?;
         let Some(row) = self.children(child, key, &child_keys)?.any(&self.state.locking).await? else { return Ok(()) };
-        let values = parent_values((child, self.parent(key)?), key, &at(&row, &key.columns))?;
+        let values = parent_values(child, self.parent(key)?, key, &at(&row, &key.columns))?;
         let (child, key) = catalog.declared_key(child, key);
         Err(referenced(child, parent, &catalog.constraint_within(key, parent)?, &values.unwrap_or_default()))
     }

@@ -36,7 +36,8 @@ const FIRST_ROWS: usize = 64;
 fn best_index(
     target: &Target,
     readable: &TableDescriptor,
-    (key, searchable): (&ForeignKeyDescriptor, &[usize]),
+    key: &ForeignKeyDescriptor,
+    searchable: &[usize],
     parent: Option<&Table>,
 ) -> (Option<usize>, Vec<usize>) {
     // On a tie, prefer an index that covers the last column of the parent's primary key. In a key such as (tenant, id),
@@ -200,7 +201,7 @@ impl ConstraintEnforcer<'_> {
         let columns =
             key.columns.iter().zip(&encodings).filter(|(at, encoding)| encoding.collator == merging(child, **at));
         let searchable = Vec::from_iter(columns.map(|(at, _)| *at));
-        let (index, leading) = best_index(&target, &readable, (key, &searchable), self.state.catalog.by_id(key.parent));
+        let (index, leading) = best_index(&target, &readable, key, &searchable, self.state.catalog.by_id(key.parent));
         let places = Vec::from_iter(leading.iter().filter_map(|at| key.columns.iter().position(|column| column == at)));
         let primary = KeyForm::primary(child);
         let prefix_of = |values: Vec<Datum>| match index {

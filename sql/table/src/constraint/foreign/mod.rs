@@ -95,7 +95,8 @@ pub fn child_values(key: &ForeignKeyDescriptor, row: &[Datum]) -> Option<Vec<Dat
 /// Converts a child's foreign key values to the types of the parent's columns. Returns `None` if a value is NULL or
 /// does not fit its new type, so that no parent row can match.
 pub fn parent_values(
-    (child, parent): (&Table, &Table),
+    child: &Table,
+    parent: &Table,
     key: &ForeignKeyDescriptor,
     values: &[Datum],
 ) -> SqlResult<Option<Vec<Datum>>> {

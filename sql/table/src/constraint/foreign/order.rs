@@ -124,7 +124,7 @@ impl ConstraintEnforcer<'_> {
                 writes.retain(|(_, other)| other.changes(child, &key.columns));
                 if !writes.is_empty()
                     && writes.iter().all(|(_, other)| other.only_removes())
-                    && !self.has_child_removed_later((child, key), &groups[at], groups, &writes).await?
+                    && !self.has_child_removed_later(child, key, &groups[at], groups, &writes).await?
                 {
                     writes.clear();
                 }
@@ -137,7 +137,8 @@ impl ConstraintEnforcer<'_> {
     /// Returns whether one of `checks` would find a referencing row that only a later one of the `writes` removes.
     async fn has_child_removed_later(
         &self,
-        (child, key): (&Table, &ForeignKeyDescriptor),
+        child: &Table,
+        key: &ForeignKeyDescriptor,
         checks: &EventGroup,
         groups: &[EventGroup],
         writes: &[(usize, ActionWrites<'_>)],

@@ -67,13 +67,14 @@ impl ParentLookup {
 pub async fn orphans<'t>(
     txn: impl Fn(u32) -> &'t Txn,
     catalog: &CatalogSnapshot,
-    (child, parent): (&Table, &Table),
+    child: &Table,
+    parent: &Table,
     key: &ForeignKeyDescriptor,
     rows: &[Vec<Datum>],
 ) -> SqlResult<Vec<Vec<Datum>>> {
     let mut open = Vec::new();
     for values in rows.iter().filter_map(|row| child_values(key, row)) {
-        open.push((parent_values((child, parent), key, &values)?, values));
+        open.push((parent_values(child, parent, key, &values)?, values));
     }
     for (holder, key) in catalog.holders(key)? {
         let parent_keys = Vec::from_iter(open.iter().filter_map(|(parent_key, _)| parent_key.clone()));
@@ -179,7 +180,7 @@ impl ConstraintEnforcer<'_> {
                 && key.index == PRIMARY_INDEX
                 && parent.family.partitioned_by.is_none()
                 && !self.reader.is_unpublished(parent.storage_id)
-                && let Some(values) = parent_values((child, parent), key, values)?
+                && let Some(values) = parent_values(child, parent, key, values)?
             {
                 keys.extend(
                     ParentLookup::new(parent, key)?
