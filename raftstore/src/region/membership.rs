@@ -125,7 +125,6 @@ impl Step {
         })
     }
 
-    /// Returns the region's peers after this step.
     pub(crate) fn peers_after(&self, region: &Region) -> Vec<Peer> {
         let mut peers = region.peers.clone();
         for change in &self.0 {

@@ -510,7 +510,6 @@ impl Replica {
         self.truncation.lacks(self.applied.index)
     }
 
-    /// The replica's applied index.
     pub(crate) fn applied_index(&self) -> LogIndex {
         self.applied.index
     }

@@ -106,7 +106,6 @@ impl<'a> Locks<'a> {
         }
     }
 
-    /// Locks a table and its partitions.
     fn lock_with_partitions(&mut self, table: u32, mode: Mode) {
         self.catalog.with_partitions(table).iter().for_each(|member| self.add(member.id, mode));
     }
@@ -151,7 +150,6 @@ impl<'a> Locks<'a> {
             .for_each(|default| self.lock_with_descendants(default.id, Mode::AccessExclusive));
     }
 
-    /// Locks a table and all its descendants.
     fn lock_with_descendants(&mut self, table: u32, mode: Mode) {
         self.catalog.descendants(table).iter().for_each(|member| self.add(member.id, mode));
     }

@@ -84,7 +84,6 @@ impl FromStr for Lsn {
     }
 }
 
-/// The positions of one transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TransactionPositions {
     /// The position of the first change. The others follow without gaps, up to the commit.

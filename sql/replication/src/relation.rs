@@ -57,7 +57,6 @@ pub(crate) struct Announcement {
     pub messages: Vec<Bytes>,
 }
 
-/// A column that is sent.
 struct SentColumn {
     /// The column's position in the table that stores the rows.
     at: usize,

@@ -158,7 +158,6 @@ impl SessionAdvisoryLocks {
         !state.held.is_empty() && !is_still_held() && !self.plant.has(Planted::KeepLostLocks)
     }
 
-    /// Returns whether the session holds any advisory lock.
     pub(crate) fn holds_any(&self) -> bool {
         !self.state.lock().held.is_empty()
     }

@@ -22,7 +22,6 @@ impl LetterRules {
     /// contains a NUL, so no statement can use it.
     pub(crate) const SETTING: &str = "\0lc_ctype";
 
-    /// Returns the rules of a locale.
     pub(super) fn of_locale(locale: &CollationDefinition) -> Self {
         match locale.language() {
             _ if locale.is_ascii() => LetterRules::Ascii,

@@ -61,7 +61,6 @@ pub(crate) fn planned_relation(node: Node, columns: Vec<ColumnId>, outer_columns
     JoinTree::Derived(DerivedRelation { source, columns, outer_columns, is_volatile: false, unique_keys: Vec::new() })
 }
 
-/// Visits a tree and all its parts.
 pub(crate) fn each_part<'t>(tree: &'t JoinTree, visit: &mut impl FnMut(&'t JoinTree)) {
     visit(tree);
     match tree {

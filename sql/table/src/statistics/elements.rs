@@ -30,7 +30,6 @@ pub fn element_type(type_oid: u32) -> Option<u32> {
     }
 }
 
-/// The count of one element.
 struct ElementCount {
     value: Value,
     /// The number of rows in which the element was seen since it was last forgotten.

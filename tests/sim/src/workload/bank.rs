@@ -355,7 +355,6 @@ fn key(table: u64, index: u32, id: u64) -> Bytes {
     key.into()
 }
 
-/// Returns the key of an account.
 pub(super) fn account_key(account: u64) -> Bytes {
     key(account, 1, account)
 }

@@ -376,7 +376,6 @@ pub(crate) fn rescaled(arguments: &[Value], rounds: bool) -> Result<Option<Value
     decimal(&rounded, negative, scale).map(|value| Some(Value::Numeric(value)))
 }
 
-/// Returns the text of a numeric.
 pub(crate) fn numeric_text(value: &Numeric) -> String {
     let mut out = Vec::new();
     numeric_out(value, &mut out);

@@ -84,7 +84,6 @@ impl ValueStream for ResultSet {
 #[derive(Default)]
 pub(super) struct CallResult {
     pub values: ResultSet,
-    /// The call returns rows.
     is_row: bool,
     /// The fields that those rows must have; `None` if any will do.
     expected: Option<Rc<RowShape>>,

@@ -20,7 +20,6 @@ use crate::{
 /// The lowest oid that `initdb` assigns. No type below it is a domain.
 const FIRST_INITDB_OID: u32 = 10_000;
 
-/// A value with its type.
 #[derive(Clone, Debug)]
 pub(super) struct TypedValue {
     pub value: Value,
@@ -36,7 +35,6 @@ impl TypedValue {
         TypedValue { value, oid, type_mod: -1 }
     }
 
-    /// Returns the fields of a row.
     pub(super) fn fields(row: Record) -> impl Iterator<Item = TypedValue> {
         row.values.into_iter().zip(row.types).map(|(value, of)| TypedValue::new(value, of))
     }
@@ -64,7 +62,6 @@ impl RowShape {
         Rc::new(RowShape { oid, fields, collations, names })
     }
 
-    /// Returns the shape of a statement's rows.
     pub(super) fn of_result(statement: &Statement) -> Rc<Self> {
         let field = |column: Column| Field { name: column.name, oid: column.oid, type_mod: column.type_mod };
         let fields = Vec::from_iter(statement.columns().into_iter().map(field));
@@ -122,7 +119,6 @@ impl RowShape {
         Ok(shape)
     }
 
-    /// Builds a row of this shape.
     pub(super) fn row(&self, values: Vec<Value>) -> Value {
         let types = self.fields.iter().map(|field| field.oid).collect();
         Value::Record(Box::new(Record { types, values, names: self.names.clone() }))
