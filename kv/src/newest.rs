@@ -71,15 +71,15 @@ impl NewestReads {
     /// Returns the id of this store process and its count of reads so far. Responses carry them, and clients send them
     /// back with their commits. Returns `None` until the id is set.
     pub(crate) fn told(&self) -> Option<wire::NewestReads> {
-        let life = self.life.load(Ordering::SeqCst);
-        (life != 0).then(|| wire::NewestReads { life, count: self.count.load(Ordering::SeqCst) })
+        let process_id = self.life.load(Ordering::SeqCst);
+        (process_id != 0).then(|| wire::NewestReads { life: process_id, count: self.count.load(Ordering::SeqCst) })
     }
 
     /// Returns whether one of `keys` may have had a latest-version read since this store reported the read count
     /// `known`. If `known` is `None` or dates from before a restart, every recorded read counts.
     pub(crate) fn any_since(&self, newest_reads: Option<wire::NewestReads>, keys: &[Bytes]) -> bool {
-        let life = self.life.load(Ordering::SeqCst);
-        let known_count = newest_reads.filter(|reads| reads.life == life).map_or(0, |reads| reads.count);
+        let process_id = self.life.load(Ordering::SeqCst);
+        let known_count = newest_reads.filter(|reads| reads.life == process_id).map_or(0, |reads| reads.count);
         keys.iter().any(|key| self.slot_of(key).load(Ordering::SeqCst) > known_count)
     }
 

@@ -18,9 +18,9 @@ pub async fn hand_over(store: &StoreHandle, clock: &dyn Clock, limit: Duration) 
     loop {
         let replicas = store.statuses();
         // Skip regions with a single peer, which have no other replica to take over as leader.
-        let led = replicas.iter().map(|r| &*r.view).filter(|v| v.role == Role::Leader && v.region.peers.len() > 1);
+        let led_regions = replicas.iter().map(|r| &*r.view).filter(|v| v.role == Role::Leader && v.region.peers.len() > 1);
         let mut left = 0;
-        for view in led {
+        for view in led_regions {
             left += 1;
             if let Some(to) = next_to_try(&mut tried, view, clock.now()) {
                 store.transfer(view.region.id, to);

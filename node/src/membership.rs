@@ -251,14 +251,14 @@ impl Membership {
             (ProbeRequest { boot_id: state.identity.boot_id, ..state.founding.question() }, state.founding.targets())
         };
         others.retain(|address| *address != self.address && !targets.contains(address));
-        let ask = |at: String| {
+        let probe = |at: String| {
             let question = question.clone();
             async move {
                 let answer = with_timeout(clock, rpc.probe(&at, question)).await;
                 (at, answer)
             }
         };
-        join_all(targets.into_iter().chain(others).map(ask)).await
+        join_all(targets.into_iter().chain(others).map(probe)).await
     }
 
     async fn send_record(&self, rpc: &dyn NodeRpc, clock: &dyn Clock, to: Vec<String>, record: FoundingRecord) {
@@ -283,11 +283,11 @@ impl Membership {
         &self,
         rpc: &dyn NodeRpc,
         clock: &dyn Clock,
-        heard: impl Fn(&ProbeResults) + Send,
+        on_results: impl Fn(&ProbeResults) + Send,
     ) -> Option<String> {
         loop {
             let answers = self.ask_all(rpc, clock, Vec::new()).await;
-            heard(&answers);
+            on_results(&answers);
             let stray = self.state.lock().founding.stray(&answers);
             if stray.is_some() || answers.iter().all(|(_, answer)| answer.is_ok()) {
                 return stray;

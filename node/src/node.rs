@@ -439,14 +439,14 @@ impl Node {
     /// Probes the `--join` addresses to learn the other nodes' current addresses. Stops this node if one of those nodes
     /// belongs to another cluster.
     async fn look_around(self: Arc<Self>) {
-        let heard = |answers: &ProbeResults| {
+        let on_results = |answers: &ProbeResults| {
             for (address, answer) in answers {
                 if let Ok(answer) = answer {
                     self.seen_at(&answer.uuid, answer.boot_id, address);
                 }
             }
         };
-        let stray = self.membership.look_around(&*self.drivers.rpc, &*self.drivers.clock, heard).await;
+        let stray = self.membership.look_around(&*self.drivers.rpc, &*self.drivers.clock, on_results).await;
         if let Some(reason) = stray {
             tracing::error!(reason, "this node must stop");
             self.end.send_replace(Some(reason));

@@ -48,13 +48,13 @@ pub struct RegionSizes(Mutex<State>);
 impl RegionSizes {
     /// Measures a few of the regions in `led` that have changed since their last measurement, the least recently
     /// measured first. Returns whether more regions are waiting to be measured.
-    pub fn round(&self, store: &StoreHandle, engine: &dyn Engine, led: &[&ReplicaStatus]) -> bool {
+    pub fn round(&self, store: &StoreHandle, engine: &dyn Engine, led_regions: &[&ReplicaStatus]) -> bool {
         let mut state = self.0.lock();
         state.round += 1;
         let round = state.round;
-        let here: BTreeSet<_> = led.iter().map(|r| r.view.region.id).collect();
+        let here: BTreeSet<_> = led_regions.iter().map(|r| r.view.region.id).collect();
         state.sizes.retain(|id, _| here.contains(id));
-        let mut due: Vec<_> = led
+        let mut due: Vec<_> = led_regions
             .iter()
             .filter_map(|r| {
                 let (id, version) = (r.view.region.id, r.view.region.epoch.version);

@@ -198,8 +198,8 @@ fn middle(range: &KeyRange, mut samples: Vec<Bytes>) -> Option<Bytes> {
     // Rate a candidate split key by the number of samples between it and the median; lower is better. The older and the
     // newer half of the samples are rated separately, and the worse rating counts.
     let uneven = |key: &Bytes| {
-        let of = |half: &Vec<Bytes>| half.partition_point(|k| k < key).abs_diff(half.len() / 2);
-        times.map(of).into_iter().max()
+        let imbalance = |half: &Vec<Bytes>| half.partition_point(|k| k < key).abs_diff(half.len() / 2);
+        times.map(imbalance).into_iter().max()
     };
     let keys = times.into_iter().flatten().filter(|key| **key > range.start);
     let best = keys.min_by_key(|key| (uneven(key), *key))?;

@@ -293,9 +293,9 @@ impl Cluster {
 
     /// Handles a heartbeat in which `store` lists all regions that it leads (`led`). Any other region that PD thought
     /// it led is marked as having no known leader.
-    pub fn retain_led(&mut self, store: StoreId, led: &BTreeSet<RegionId>) {
+    pub fn retain_led(&mut self, store: StoreId, led_regions: &BTreeSet<RegionId>) {
         let Some(leaderships) = self.by_leader.get_mut(&store) else { return };
-        for id in leaderships.regions.extract_if(.., |id| !led.contains(id)) {
+        for id in leaderships.regions.extract_if(.., |id| !led_regions.contains(id)) {
             if let Some(view) = self.regions.get_mut(&id) {
                 leaderships.load = leaderships.load.minus(&view.load);
                 view.leader = None;
@@ -351,18 +351,18 @@ impl Cluster {
     fn insert(&mut self, view: RegionView) {
         self.by_start.insert(view.region.range.start.clone(), view.region.id);
         if let Some(leader) = view.leader {
-            let led = self.by_leader.entry(leader.store).or_default();
-            led.regions.insert(view.region.id);
-            led.load = led.load.plus(&view.load);
+            let leaderships = self.by_leader.entry(leader.store).or_default();
+            leaderships.regions.insert(view.region.id);
+            leaderships.load = leaderships.load.plus(&view.load);
         }
         self.regions.insert(view.region.id, view);
     }
     fn remove(&mut self, id: RegionId) {
         if let Some(view) = self.regions.remove(&id) {
             self.by_start.remove(&view.region.range.start);
-            if let Some(led) = view.leader.and_then(|leader| self.by_leader.get_mut(&leader.store)) {
-                led.regions.remove(&id);
-                led.load = led.load.minus(&view.load);
+            if let Some(leaderships) = view.leader.and_then(|leader| self.by_leader.get_mut(&leader.store)) {
+                leaderships.regions.remove(&id);
+                leaderships.load = leaderships.load.minus(&view.load);
             }
         }
     }
@@ -429,11 +429,11 @@ impl Cluster {
             let mut store = view.record.clone();
             store.state = self.state(now, view) as i32;
             let report = view.report.as_ref();
-            let led = self.by_leader.get(&id).filter(|led| !led.regions.is_empty());
+            let leaderships = self.by_leader.get(&id).filter(|leaderships| !leaderships.regions.is_empty());
             StoreStatus {
                 store: Some(store),
                 regions: report.map_or(0, |r| r.regions),
-                leaders: led.map_or(0, |led_region| led_region.regions.len() as u64),
+                leaders: leaderships.map_or(0, |led_region| led_region.regions.len() as u64),
                 capacity_bytes: report.map_or(0, |r| r.capacity_bytes),
                 available_bytes: report.map_or(0, |r| r.available_bytes),
                 silent_ms: self.silent_ms(now, view),
@@ -445,7 +445,7 @@ impl Cluster {
                 room: report.map_or(0, |r| r.room as i32),
                 relayed_stores: report.map(|r| r.relayed_stores.clone()).unwrap_or_default(),
                 damaged: report.is_some_and(|r| r.damaged),
-                load: led.map(|led_region| (&led_region.load).into()),
+                load: leaderships.map(|led_region| (&led_region.load).into()),
             }
         };
         self.stores.iter().map(status).collect()
@@ -495,7 +495,7 @@ impl Cluster {
 
     /// The regions that a store leads, by id.
     pub fn led_by(&self, store: StoreId) -> impl Iterator<Item = &RegionView> {
-        self.by_leader.get(&store).into_iter().flat_map(|led| &led.regions).filter_map(|id| self.regions.get(id))
+        self.by_leader.get(&store).into_iter().flat_map(|leaderships| &leaderships.regions).filter_map(|id| self.regions.get(id))
     }
 
     /// Returns the region that starts where `view` ends.
@@ -514,19 +514,19 @@ impl Cluster {
     /// after an unsafe recovery), it waits until the silent stores count as down.
     pub fn has_settled(&self, now: ClockReading) -> bool {
         let members: Vec<_> = self.stores.values().filter(|s| s.is_expected()).collect();
-        let heard = members.iter().filter(|s| s.report.is_some()).count();
-        let patience = if heard * 2 > members.len() { SETTLE_MS } else { self.down_after_ms };
-        heard == members.len() || now.monotonic_ms.saturating_sub(self.since_ms) >= patience
+        let reporting_count = members.iter().filter(|s| s.report.is_some()).count();
+        let patience = if reporting_count * 2 > members.len() { SETTLE_MS } else { self.down_after_ms };
+        reporting_count == members.len() || now.monotonic_ms.saturating_sub(self.since_ms) >= patience
     }
 
     /// Counts the regions that have no known leader, or whose leader's store is disconnected, down or removed.
     pub fn without_leader(&self, now: ClockReading) -> usize {
-        let led = |v: &RegionView| {
+        let has_live_leader = |v: &RegionView| {
             v.leader.and_then(|l| self.stores.get(&l.store)).is_some_and(|s| {
                 !matches!(self.state(now, s), StoreState::Disconnected | StoreState::Down | StoreState::Removed)
             })
         };
-        self.regions.values().filter(|v| !led(v)).count()
+        self.regions.values().filter(|v| !has_live_leader(v)).count()
     }
 
     /// Returns whether enough stores have reported, the known regions cover all keys, and each has a connected leader.

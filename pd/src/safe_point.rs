@@ -71,13 +71,13 @@ impl SafePoint {
     /// Creates a new PD's state from the persisted safe point.
     pub fn restore(rules: GcRules, durable: Timestamp, now_ms: u64) -> Self {
         let grant = SafePointGrant { refuse_below: durable, collect_below: Timestamp::ZERO };
-        let (heard, granted_ms) = (BTreeMap::new(), BTreeMap::new());
+        let (last_reports, granted_ms) = (BTreeMap::new(), BTreeMap::new());
         SafePoint {
             rules,
             grant,
             since_ms: now_ms,
             chosen_ms: None,
-            last_reports: heard,
+            last_reports,
             granted_ms,
             services: ServiceSafePoints::default(),
         }

@@ -324,8 +324,8 @@ impl Service {
     /// Allocates `count` ids and returns the first. The sequence's new counter is persisted atomically with the writes
     /// in `more`. The caller must hold the `writer` lock.
     async fn take_ids(&self, from: Sequence, count: u32, more: Vec<MetaWrite>) -> Result<u64, Failure> {
-        let taken = self.state.lock().ids.take(from, count);
-        let (first, next) = taken.ok_or_else(|| Failure::Refused("the ids are used up".into()))?;
+        let allocated = self.state.lock().ids.take(from, count);
+        let (first, next) = allocated.ok_or_else(|| Failure::Refused("the ids are used up".into()))?;
         let mut writes = more;
         writes.push((keys::next_id(from), Some(keys::encode_u64(next))));
         self.write(writes).await?;

@@ -163,8 +163,8 @@ impl Metrics {
     /// Sets the gauges from the current replicas and the named queue lengths.
     pub(crate) fn observe(&self, replicas: &[ReplicaSample], queues: &[(&str, usize)]) {
         let ReplicaGauges { replicas: all, leaders, hibernating, unapplied, queues: lengths } = &self.instants;
-        for (of, name) in CLASSES.iter().enumerate() {
-            let mine = || replicas.iter().filter(|r| class(r.region) == of);
+        for (class_index, name) in CLASSES.iter().enumerate() {
+            let mine = || replicas.iter().filter(|r| class(r.region) == class_index);
             let set = |gauge: &IntGaugeVec, n: u64| gauge.with_label_values(&[name]).set(n as i64);
             set(all, mine().count() as u64);
             set(leaders, mine().filter(|r| r.leads).count() as u64);

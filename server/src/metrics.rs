@@ -273,7 +273,7 @@ impl Scrape {
 
     fn gauges(&self, name: &str, help: &str, labels: &[&str], values: &Values<'_>) {
         self.enter(IntGaugeVec::new(opts(name, help), labels), |gauges| {
-            values.iter().for_each(|(of, n)| gauges.with_label_values(of).set(*n as i64));
+            values.iter().for_each(|(label_values, n)| gauges.with_label_values(label_values).set(*n as i64));
         });
     }
 
@@ -286,15 +286,15 @@ impl Scrape {
         values: impl Iterator<Item = (Vec<&'a str>, Option<f64>)>,
     ) {
         self.enter(GaugeVec::new(opts(name, help), labels), |gauges| {
-            for (of, seconds) in values {
-                seconds.into_iter().for_each(|seconds| gauges.with_label_values(&of).set(seconds));
+            for (label_values, seconds) in values {
+                seconds.into_iter().for_each(|seconds| gauges.with_label_values(&label_values).set(seconds));
             }
         });
     }
 
     fn counters(&self, name: &str, help: &str, labels: &[&str], values: &Values<'_>) {
         self.enter(IntCounterVec::new(opts(name, help), labels), |counters| {
-            values.iter().for_each(|(of, n)| counters.with_label_values(of).inc_by(*n));
+            values.iter().for_each(|(label_values, n)| counters.with_label_values(label_values).inc_by(*n));
         });
     }
 }

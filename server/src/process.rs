@@ -363,15 +363,15 @@ fn node_config(settings: &NodeSettings) -> NodeConfig {
 
 /// Returns a probe of the disk space under `path`. If a measurement fails, the probe returns the last known value.
 fn disk_probe(path: std::path::PathBuf) -> std::io::Result<DiskProbe> {
-    let ask = move || {
+    let disk_space = move || {
         rustix::fs::statvfs(&path)
             .map(|s| DiskSpace { capacity_bytes: s.f_blocks * s.f_frsize, available_bytes: s.f_bavail * s.f_frsize })
     };
     // The last known disk space, and whether the last `statvfs` call succeeded.
-    let last = Mutex::new((ask()?, true));
+    let last = Mutex::new((disk_space()?, true));
     Ok(Arc::new(move || {
         let mut last = last.lock();
-        match ask() {
+        match disk_space() {
             Ok(space) => *last = (space, true),
             Err(error) => {
                 if std::mem::replace(&mut last.1, false) {

@@ -71,13 +71,13 @@ impl Client {
         stores: Vec<StoreId>,
         body: kv_request::Body,
     ) -> Vec<(StoreId, kv_response::Body)> {
-        let ask = |store| {
+        let call_store = |store| {
             let header = RequestHeader { deadline_ms: PATIENCE.as_millis() as u64, ..RequestHeader::default() };
             let request = KvRequest { header: Some(header), body: Some(body.clone()) };
             async move { (store, self.inner.rpc.call(store, request).await) }
         };
         let mut answers = Vec::new();
-        for (store, reply) in join_all(stores.into_iter().map(ask)).await {
+        for (store, reply) in join_all(stores.into_iter().map(call_store)).await {
             match reply.map(|reply| reply.response.body) {
                 Ok(Some(answer)) => answers.push((store, answer)),
                 Ok(None) => tracing::debug!(%store, "a store refused to answer"),

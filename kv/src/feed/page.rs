@@ -226,10 +226,10 @@ impl<'a> DataCursor<'a> {
     /// Moves to the first record from `target` on, unless the cursor is already past it. Tries `steps` steps before a
     /// seek.
     fn advance(&mut self, target: &[u8], steps: usize) -> Result<(), MvccError> {
-        let mut taken = 0;
+        let mut taken_count = 0;
         while self.key().is_some_and(|key| key < target) {
-            self.is_valid = if taken < steps { self.cursor.next()? } else { self.cursor.seek(target)? };
-            taken += 1;
+            self.is_valid = if taken_count < steps { self.cursor.next()? } else { self.cursor.seek(target)? };
+            taken_count += 1;
         }
         Ok(())
     }

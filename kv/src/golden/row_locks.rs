@@ -76,12 +76,12 @@ impl super::Script for Script {
                 let claim = LockRequest { owner, mode, until, label: Bytes::new(), twin, downgrades };
                 let mut grants = Vec::new();
                 let claimed = self.locks.claim(&key, place, claim, self.now, &mut grants);
-                let what = match claimed {
+                let outcome_text = match claimed {
                     AcquireOutcome::Held => "held",
                     AcquireOutcome::Waits => "waits",
                     AcquireOutcome::Full => "full",
                 };
-                [vec![what.to_string()], show(grants)].concat()
+                [vec![outcome_text.to_string()], show(grants)].concat()
             }
             // Script command: `release TRANSACTION KEY…` releases row locks.
             "release" => {

@@ -2,7 +2,7 @@
 //! a row, and following a row whose key changes during a lock wait.
 
 use super::*;
-use crate::{CommitOptions, LockedRow, OnLocked, OwnChange, RowLock, RowLockMode, RowStatus, SpanOptions, Txn};
+use crate::{CommitOptions, LockedRow, OnLocked, RowLock, RowLockMode, RowStatus, SpanOptions, Txn};
 
 const LOCK: RowLock =
     RowLock { mode: RowLockMode::KeyWrite, on_locked: OnLocked::Wait, absent: false, label: Bytes::new() };

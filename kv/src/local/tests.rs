@@ -247,7 +247,7 @@ async fn a_row_that_a_leader_grants_anew_was_not_held_all_the_time() {
     };
     let local = local();
     write(&local.client, &[("a", "1")]).await;
-    let ask = |body: kv_request::Body| {
+    let send = |body: kv_request::Body| {
         let epoch = Some(Epoch { conf_ver: 1, version: 1 }.into());
         let header = Some(RequestHeader { region_id: 2, epoch, deadline_ms: 200, ..Default::default() });
         let service = local.service.clone();
@@ -269,7 +269,7 @@ async fn a_row_that_a_leader_grants_anew_was_not_held_all_the_time() {
             granted: Some(proto::wire::RowLockPlace { region_id: 2, term }),
             ..Default::default()
         };
-        let answer = ask(kv_request::Body::RowLocks(request));
+        let answer = send(kv_request::Body::RowLocks(request));
         async move { matches!(answer.await, Some(kv_response::Body::RowLocks(answer)) if answer.held) }
     };
     let holder = local.client.begin().await.unwrap();
@@ -283,10 +283,10 @@ async fn a_row_that_a_leader_grants_anew_was_not_held_all_the_time() {
     // Transaction `queued` starts to wait in Raft term 1, and gets the row lock in term 3. A check that claims a grant
     // in term 2, when another store was the leader, must fail.
     let queued = local.client.timestamp().await.unwrap();
-    assert!(waits(ask(kv_request::Body::LockRows(claim(queued))).await));
+    assert!(waits(send(kv_request::Body::LockRows(claim(queued))).await));
     local.elect_again();
     let later = local.client.timestamp().await.unwrap();
-    assert!(waits(ask(kv_request::Body::LockRows(claim(later))).await));
+    assert!(waits(send(kv_request::Body::LockRows(claim(later))).await));
     assert!(!holds_locks(queued, 2).await, "others may have had it since");
     assert!(holds_locks(queued, 3).await);
     assert!(matches!(holder.commit(CommitOptions::default()).await, Err(Error::Conflict { .. })));

@@ -260,13 +260,13 @@ struct VersionScanner<'a> {
 impl<'a> VersionScanner<'a> {
     fn new(snapshot: &'a dyn Snapshot, range: &KeyRange, spec: ScanSpec) -> Result<Self, MvccError> {
         let mut cursor = snapshot.cursor(Cf::Data, &range.start, &range.end);
-        let stands = if spec.reverse { cursor.seek_to_last()? } else { cursor.seek_to_first()? };
+        let is_valid = if spec.reverse { cursor.seek_to_last()? } else { cursor.seek_to_first()? };
         let (key, copy, seek_to) = (Vec::new(), Vec::new(), Vec::new());
         let (found, visible, visited) = (false, false, 0);
         let mut versions = VersionScanner {
             cursor,
             spec,
-            is_valid: stands,
+            is_valid,
             key,
             found,
             visible,

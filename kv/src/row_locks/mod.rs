@@ -444,8 +444,8 @@ impl RowLocks {
             part.place = place.unwrap_or(part.place);
         }
         let stays = |owner: &Timestamp| row.holders.iter().chain(&row.queue).any(|part| part.owner == *owner);
-        let gone: Vec<Timestamp> = holders.into_iter().chain(waiting).filter(|owner| !stays(owner)).collect();
-        gone.into_iter().for_each(|owner| self.forget(owner, key));
+        let departed_owners: Vec<Timestamp> = holders.into_iter().chain(waiting).filter(|owner| !stays(owner)).collect();
+        departed_owners.into_iter().for_each(|owner| self.forget(owner, key));
         self.grant_waiters(key, grants);
     }
 
@@ -459,11 +459,11 @@ impl RowLocks {
         self.drop_packs(owner);
     }
 
-    fn drop_parts(&mut self, key: &Bytes, gone: impl Fn(&LockHolder) -> bool, grants: &mut Vec<Grant>) {
+    fn drop_parts(&mut self, key: &Bytes, is_dropped: impl Fn(&LockHolder) -> bool, grants: &mut Vec<Grant>) {
         let Entry::Occupied(mut entry) = self.rows.entry(key.clone()) else { return };
         let row = entry.get_mut();
-        row.holders.retain(|part| !gone(part));
-        row.queue.retain(|part| !gone(part));
+        row.holders.retain(|part| !is_dropped(part));
+        row.queue.retain(|part| !is_dropped(part));
         if !row.queue.is_empty() {
             self.grant_waiters(key, grants);
         } else if row.holders.is_empty() {

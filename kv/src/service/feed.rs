@@ -89,27 +89,27 @@ impl Call<'_> {
         views.retain(|view| view.region.id != PD_REGION && query.ranges.overlaps(&view.region.range));
         let term = |view: &Arc<ReplicaView>| ReplicaTerm { region_id: view.region.id.0, term: view.term.0 };
         let hibernating = views.iter().filter(|view| view.asleep).map(term).collect();
-        let mut led = Vec::from_iter(views.into_iter().filter_map(|view| self.led_region(view)));
-        led.sort_by(|a, b| a.view.region.range.start.cmp(&b.view.region.range.start));
+        let mut led_regions = Vec::from_iter(views.into_iter().filter_map(|view| self.led_region(view)));
+        led_regions.sort_by(|a, b| a.view.region.range.start.cmp(&b.view.region.range.start));
         // The views are not of one instant, so a region and its predecessor may both be among them.
-        led.dedup_by(|later, earlier| earlier.view.region.range.contains(&later.view.region.range.start));
+        led_regions.dedup_by(|later, earlier| earlier.view.region.range.contains(&later.view.region.range.start));
         let ranges =
-            RangeSet::from_iter(led.iter().flat_map(|led_region| query.ranges.within(&led_region.view.region.range)));
+            RangeSet::from_iter(led_regions.iter().flat_map(|led_region| query.ranges.within(&led_region.view.region.range)));
         let writes_ended = pin!(self.writes_ended(query, &ranges));
         if let Either::Right(_) = select(writes_ended, self.inner.clock.sleep(WRITE_PATIENCE)).await {
-            led.retain(|led_region| {
+            led_regions.retain(|led_region| {
                 self.inner.concurrency.in_flight_in(&led_region.view.region.range, query.until).is_none()
             });
         }
         let locks = self.lock_hints(query, &ranges).await;
         let snapshot = store.engine_snapshot();
         // A write in flight also ends when its leader steps down, and the next leader may still commit it.
-        led.retain(|led_region| {
+        led_regions.retain(|led_region| {
             store.replica_view(led_region.view.region.id).is_some_and(|now| is_same_leader(&led_region.view, &now))
         });
-        let regions = Vec::from_iter(led.iter().map(|led_region| &led_region.view.region.range));
+        let regions = Vec::from_iter(led_regions.iter().map(|led_region| &led_region.view.region.range));
         let mut pages = self.read_pages(query, &locks, &*snapshot, &regions)?;
-        for (page, LedRegion { view, voters }) in pages.iter_mut().zip(led) {
+        for (page, LedRegion { view, voters }) in pages.iter_mut().zip(led_regions) {
             (page.region_id, page.term, page.voters) = (view.region.id.0, view.term.0, voters);
             if let Some(child) = view.split_off.last().filter(|_| self.inner.plant.has(Planted::FeedIgnoresSplit)) {
                 page.range = Some((&KeyRange::new(view.region.range.start.clone(), child.range.end.clone())).into());

@@ -112,7 +112,7 @@ impl RowLockTable {
     pub(super) fn claim(self: &Arc<Self>, key: &Bytes, place: LockScope, claim: LockRequest) -> LockAttempt {
         let now = self.clock.now();
         let name = (claim.owner, key.clone());
-        let taken = self.change(|state, grants| {
+        let attempt = self.change(|state, grants| {
             if state.gates.get(&place.region).is_some_and(|youngest| claim.owner > *youngest) {
                 return LockAttempt::Gated;
             }
@@ -133,10 +133,10 @@ impl RowLockTable {
                 }
             }
         });
-        if let LockAttempt::Waits(_) = taken {
+        if let LockAttempt::Waits(_) = attempt {
             self.report_waits();
         }
-        taken
+        attempt
     }
 
     /// The transactions that hold a row of `range`, or wait for one.

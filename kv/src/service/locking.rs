@@ -286,7 +286,7 @@ impl Call<'_> {
     ) -> Result<Row, RegionError> {
         let anchor = match self.claim(key, place, request) {
             LockAttempt::Packed(anchor) => anchor,
-            taken => return self.await_claim(taken, key, request, patience).await,
+            attempt => return self.await_claim(attempt, key, request, patience).await,
         };
         let row = self.await_claim(self.claim(&anchor, place, request), key, request, patience).await;
         self.inner.rows.release(Timestamp(request.start_ts), &[anchor]);
@@ -308,13 +308,13 @@ impl Call<'_> {
 
     async fn await_claim(
         &self,
-        taken: LockAttempt,
+        attempt: LockAttempt,
         key: &Bytes,
         request: &LockRowsRequest,
         patience: Duration,
     ) -> Result<Row, RegionError> {
         let clock = &self.inner.clock;
-        let mut waiting = match taken {
+        let mut waiting = match attempt {
             LockAttempt::Held => return Ok(Row::Held),
             LockAttempt::Full => {
                 return Ok(Row::Refused(Kind::TooManyRowLocks(TooManyRowLocks { limit: MAX_ROWS as u64 })));

@@ -124,8 +124,8 @@ impl Call<'_> {
         if request.validated_ts != 0 {
             let exact = Timestamp(request.validated_ts);
             let overtaken = self.was_read_since(&published, request.newest_reads);
-            let taken = exact > floor && !overtaken && published.take_commit_ts(exact);
-            return Ok((taken.then_some(exact), published));
+            let is_taken = exact > floor && !overtaken && published.take_commit_ts(exact);
+            return Ok((is_taken.then_some(exact), published));
         }
         if request.only_above_floor {
             let is_free = !self.was_read_since(&published, request.newest_reads)

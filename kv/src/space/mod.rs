@@ -136,9 +136,9 @@ pub fn check_changes(changes: &[Change]) -> Result<()> {
         let most = BATCH_BYTES_MAX;
         return Err(SpaceError::Bad(format!("a write has up to {most} bytes of keys and values, this one {bytes}")));
     }
-    let mut named: Vec<_> = changes.iter().map(|(key, _)| key).collect();
-    named.sort_unstable();
-    match named.windows(2).any(|w| w[0] == w[1]) {
+    let mut changed_keys: Vec<_> = changes.iter().map(|(key, _)| key).collect();
+    changed_keys.sort_unstable();
+    match changed_keys.windows(2).any(|w| w[0] == w[1]) {
         true => Err(SpaceError::Bad("a write names a key twice".into())),
         false => Ok(()),
     }
@@ -355,11 +355,11 @@ impl Namespaces {
             return Ok((range, self.client.timestamp().await?));
         }
         let token = Token::decode(query.token.clone());
-        let ours = |t: &Token| {
+        let is_own_token = |t: &Token| {
             let inside = t.border >= range.start && t.border <= range.end;
             t.keyspace == namespace.keyspace && t.reverse == query.reverse && inside
         };
-        let Some(token) = token.filter(ours) else {
+        let Some(token) = token.filter(is_own_token) else {
             return Err(SpaceError::Bad("the token is not from a page of this scan".into()));
         };
         match token.reverse {

@@ -93,9 +93,9 @@ pub fn prewrite(
     let new = OwnLock { min_commit_ts: at_least, decides: matches!(mode, PrewriteMode::Async(_)) };
     let (mut min_commit_ts, mut decided) = (Timestamp::ZERO, true);
     for (mutation, own_lock) in request.mutations.iter().zip(own_locks) {
-        let stands = own_lock.unwrap_or(new);
-        min_commit_ts = min_commit_ts.max(stands.min_commit_ts);
-        decided &= stands.decides;
+        let effective_lock = own_lock.unwrap_or(new);
+        min_commit_ts = min_commit_ts.max(effective_lock.min_commit_ts);
+        decided &= effective_lock.decides;
         if own_lock.is_none() {
             write(&mut batch, request, mutation, mode, at_least);
         }

@@ -174,9 +174,9 @@ impl EventualWriter {
     }
 
     fn forget(&self, carried: queue::FlushBatch) -> Result<(), EngineError> {
-        let (gone, stamp) = self.queue.lock().arrived(carried);
+        let (deleted_keys, stamp) = self.queue.lock().arrived(carried);
         let mut ops = vec![WriteOp::Put(Cf::Meta, queue::stamp_key(), stamp)];
-        ops.extend(gone.into_iter().map(|key| WriteOp::Delete(Cf::Meta, key)));
+        ops.extend(deleted_keys.into_iter().map(|key| WriteOp::Delete(Cf::Meta, key)));
         // No sync is needed. If a crash brings these queued writes back, they are flushed to the regions again, which
         // changes nothing.
         self.engine.write(WriteBatch { ops })

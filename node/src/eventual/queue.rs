@@ -215,8 +215,8 @@ impl Queue {
                 self.bytes -= weight(&place, &write);
             }
         }
-        let gone = carried.numbers.into_iter().map(record_key).chain(self.replaced());
-        (gone.collect(), StampedWrite { stamp: self.last, value: None }.encode())
+        let deleted_keys = carried.numbers.into_iter().map(record_key).chain(self.replaced());
+        (deleted_keys.collect(), StampedWrite { stamp: self.last, value: None }.encode())
     }
 }
 
@@ -264,8 +264,8 @@ mod tests {
             [(b("a"), 2), (b("b"), 1)]
         );
         write(&mut queue, "a", "3", 11);
-        let (gone, _) = queue.arrived(carried);
-        assert_eq!(gone.len(), 4, "both that arrived, and two that were replaced");
+        let (deleted_keys, _) = queue.arrived(carried);
+        assert_eq!(deleted_keys.len(), 4, "both that arrived, and two that were replaced");
         assert_eq!((value(&queue, "a"), value(&queue, "b")), (Some(b("3")), None));
         let rest = queue.some().unwrap();
         queue.arrived(rest);

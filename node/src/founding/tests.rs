@@ -36,8 +36,8 @@ impl World {
         self.hosts.insert(address.into(), Host { founding, up: true });
     }
 
-    fn answers(&mut self, of: &str) -> ProbeResults {
-        let (question, targets) = (self.hosts[of].founding.question(), self.hosts[of].founding.targets());
+    fn answers(&mut self, address: &str) -> ProbeResults {
+        let (question, targets) = (self.hosts[address].founding.question(), self.hosts[address].founding.targets());
         let answer = |at: String| {
             let host = self.hosts.get_mut(&at).filter(|h| h.up);
             let answer = host.map(|h| h.founding.answer(&question)).ok_or("refused".to_string());
@@ -46,17 +46,17 @@ impl World {
         targets.into_iter().map(answer).collect()
     }
 
-    fn me(&mut self, of: &str) -> &mut FoundingState {
-        &mut self.hosts.get_mut(of).expect("a known node").founding
+    fn me(&mut self, address: &str) -> &mut FoundingState {
+        &mut self.hosts.get_mut(address).expect("a known node").founding
     }
 
     /// Carries out the bootstrap action `step` for the node `of`, as `Membership` does in production.
-    fn follow(&mut self, of: &str, step: &Step) -> Vec<String> {
+    fn follow(&mut self, address: &str, step: &Step) -> Vec<String> {
         match step {
-            Step::Sync(record) => self.me(of).synced(record.clone()),
-            Step::Start(_) => self.me(of).started(),
+            Step::Sync(record) => self.me(address).synced(record.clone()),
+            Step::Start(_) => self.me(address).started(),
             Step::Hand(to, _) => {
-                let record = self.me(of).held.clone().expect("it hands over what it holds");
+                let record = self.me(address).held.clone().expect("it hands over what it holds");
                 return to.iter().map(|at| self.hand(at, &record)).collect();
             }
             Step::Wait(_) | Step::Join(_) | Step::Fail(_) => {}

@@ -129,15 +129,15 @@ impl OldVersions {
             if done == Some(progress) {
                 continue;
             }
-            let led = self.led();
-            let ids: BTreeSet<_> = led.iter().map(|replica| replica.view.region.id).collect();
+            let led_regions = self.led();
+            let ids: BTreeSet<_> = led_regions.iter().map(|replica| replica.view.region.id).collect();
             self.swept.lock().retain(|id, _| ids.contains(id));
-            let due = Vec::from_iter(led.iter().filter(|replica| self.is_due(replica)));
+            let due = Vec::from_iter(led_regions.iter().filter(|replica| self.is_due(replica)));
             let all = due.is_empty() || self.sweep_all(&due).await.is_ok();
             let garbage = {
                 let swept = self.swept.lock();
                 let last_sweep = |replica: &ReplicaStatus| swept.get(&replica.view.region.id).copied();
-                led.iter().any(|replica| last_sweep(replica).is_none_or(|swept| swept.may_hold_garbage(replica)))
+                led_regions.iter().any(|replica| last_sweep(replica).is_none_or(|swept| swept.may_hold_garbage(replica)))
             };
             self.garbage.store(garbage, Ordering::Relaxed);
             done = all.then_some(progress);

@@ -182,8 +182,8 @@ impl HeartbeatReporter {
         let serving: Vec<_> = summary.replicas.iter().filter(|r| r.view.serves).collect();
         let leaders = serving.len();
         // Only a full report can tell PD that this store no longer leads a region.
-        let led: BTreeSet<_> = serving.iter().map(|r| r.view.region.id).collect();
-        let lost = self.reported.keys().any(|id| !led.contains(id));
+        let led_regions: BTreeSet<_> = serving.iter().map(|r| r.view.region.id).collect();
+        let lost = self.reported.keys().any(|id| !led_regions.contains(id));
         if lost || over(self.last_full, FULL) {
             return Some(DueReport { full: true, beat: true, changes, regions: serving, leaders });
         }
@@ -407,13 +407,13 @@ impl Heartbeat {
 
     /// Destroys a local replica that PD knows to be no longer a member of its region. It feeds the store the same "you
     /// were removed" message that another replica would send.
-    fn leave(&self, gone: wire::Region) {
-        let replica = self.store.status(RegionId(gone.id));
-        let (Some(replica), Some(from)) = (replica, gone.peers.first().copied()) else { return };
+    fn leave(&self, removed_region: wire::Region) {
+        let replica = self.store.status(RegionId(removed_region.id));
+        let (Some(replica), Some(from)) = (replica, removed_region.peers.first().copied()) else { return };
         let to = Some(replica.view.peer.into());
-        let (region_id, epoch) = (gone.id, gone.epoch);
+        let (region_id, epoch) = (removed_region.id, removed_region.epoch);
         let message =
-            wire::RaftMessage { region_id, from: Some(from), to, epoch, gone: Some(gone), ..Default::default() };
+            wire::RaftMessage { region_id, from: Some(from), to, epoch, gone: Some(removed_region), ..Default::default() };
         // Ignore a full inbox: PD will point out the stale replica again after the next full heartbeat.
         let _ = self.store.deliver(wire::RaftFrame { messages: vec![message], ..Default::default() });
     }

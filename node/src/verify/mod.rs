@@ -243,12 +243,12 @@ mod tests {
     #[test]
     fn the_most_that_are_alike_are_what_others_are_measured_by() {
         let hash = |root: &'static str| ReplicaHash { root: root.into(), ..ReplicaHash::default() };
-        let of = |roots: &[&'static str]| {
+        let verdict_of = |roots: &[&'static str]| {
             let hashes = (1..).map(StoreId).zip(roots.iter().map(|root| hash(root))).collect();
             most_alike(&hashes)
         };
-        assert_eq!(of(&["a", "b", "b"]), Some(StoreId(2)));
-        assert_eq!(of(&["a", "b"]), Some(StoreId(1)));
-        assert_eq!(of(&[]), None);
+        assert_eq!(verdict_of(&["a", "b", "b"]), Some(StoreId(2)));
+        assert_eq!(verdict_of(&["a", "b"]), Some(StoreId(1)));
+        assert_eq!(verdict_of(&[]), None);
     }
 }

@@ -23,8 +23,8 @@ async fn verify(host: &Host, region_id: u64) -> VerifyRegionResponse {
 }
 
 /// Returns the sum of one verification counter over all nodes, because PD may run on any of them.
-fn count(hosts: &[Host], of: fn(&node::verify::periodic::VerifyCounts) -> &AtomicU64) -> u64 {
-    hosts.iter().map(|h| of(&h.node.verify_counts().expect("runs")).load(Ordering::Relaxed)).sum()
+fn count(hosts: &[Host], counter: fn(&node::verify::periodic::VerifyCounts) -> &AtomicU64) -> u64 {
+    hosts.iter().map(|h| counter(&h.node.verify_counts().expect("runs")).load(Ordering::Relaxed)).sum()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -35,8 +35,8 @@ pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let (after, _, from, to) = moves.min()?;
     let steps = placement::replace(survey, view, &[to], &[from])?;
     let describe_pairs = |pairs: &[usize]| {
-        let named = survey.rules.spread_over.iter().zip(pairs).filter(|(_, n)| **n > 0);
-        let list: Vec<_> = named.map(|(label, n)| format!("{n} in one {label}")).collect();
+        let label_counts = survey.rules.spread_over.iter().zip(pairs).filter(|(_, n)| **n > 0);
+        let list: Vec<_> = label_counts.map(|(label, n)| format!("{n} in one {label}")).collect();
         if list.is_empty() { "none together".to_string() } else { list.join(", ") }
     };
     let reason =

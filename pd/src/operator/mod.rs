@@ -125,12 +125,12 @@ pub struct Plan {
 impl Plan {
     /// Returns how many ids the plan needs for its learners and new regions, if the region has `peers` peers.
     pub fn wants_ids(&self, peers: usize) -> u32 {
-        let of = |step: &Step| match step {
+        let ids_needed = |step: &Step| match step {
             Step::AddLearner { .. } => 1,
             Step::Split { by, .. } => by.parts() * (1 + peers as u32),
             _ => 0,
         };
-        self.steps.iter().map(of).sum()
+        self.steps.iter().map(ids_needed).sum()
     }
 
     /// Gives ids to the plan's new learners and new regions. It uses [`Plan::wants_ids`] consecutive ids from `next`

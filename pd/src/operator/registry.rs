@@ -198,8 +198,8 @@ impl Operators {
 
     /// Returns the operators whose current step should be sent to `store` now, with their regions.
     fn due<'a>(&self, now: ClockReading, store: StoreId, cluster: &'a Cluster) -> Vec<(OperatorId, &'a RegionView)> {
-        let led = |op: &Operator| cluster.region(op.plan.region).filter(|v| v.is_led_by(store));
-        let due = |op: &Operator| led(op).filter(|view| is_due(op, now, view)).map(|view| (op.id, view));
+        let is_led_here = |op: &Operator| cluster.region(op.plan.region).filter(|v| v.is_led_by(store));
+        let due = |op: &Operator| is_led_here(op).filter(|view| is_due(op, now, view)).map(|view| (op.id, view));
         self.running.values().filter_map(due).collect()
     }
 
@@ -282,13 +282,13 @@ fn take_over<'a>(plan: &mut Plan, others: impl Iterator<Item = &'a Operator>) ->
     for other in others.filter(|other| other.plan.region == plan.region) {
         loose.extend(&other.loose);
         match &other.plan.steps[other.at] {
-            Step::AddLearner { store, peer: theirs } => {
+            Step::AddLearner { store, peer: other_peer } => {
                 loose.push(*store);
                 for step in &mut plan.steps {
                     if let Step::AddLearner { store: to, peer } = step
                         && to == store
                     {
-                        *peer = *theirs;
+                        *peer = *other_peer;
                     }
                 }
             }

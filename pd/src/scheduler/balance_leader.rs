@@ -28,10 +28,10 @@ type Transfers<'a> = BTreeMap<StoreId, Vec<&'a RegionView>>;
 pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     let (mut survey, mut plans) = (survey.clone(), Vec::new());
     // Cache each store's possible transfers, so that a round scans its regions once however many leaders it moves.
-    let (mut transfers, mut taken) = (BTreeMap::new(), BTreeSet::new());
-    while let Some(plan) = next_plan(&survey, &mut transfers, &taken) {
+    let (mut transfers, mut taken_regions) = (BTreeMap::new(), BTreeSet::new());
+    while let Some(plan) = next_plan(&survey, &mut transfers, &taken_regions) {
         survey.count(&plan);
-        taken.insert(plan.region);
+        taken_regions.insert(plan.region);
         plans.push(plan);
     }
     plans

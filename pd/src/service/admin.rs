@@ -120,11 +120,11 @@ fn not_yet(state: &State, now: ClockReading, request: &PlanRequest) -> Option<St
         Some(Asked::TransferLeader(r)) => (vec![r.region_id], &[][..]),
         None => return None,
     };
-    let named = ids.into_iter().filter(|id| *id != 0).map(|id| (state.cluster.region(RegionId(id)), id.to_string()));
+    let named_regions = ids.into_iter().filter(|id| *id != 0).map(|id| (state.cluster.region(RegionId(id)), id.to_string()));
     let of_keys = keys.iter().map(|key| (state.cluster.region_of(key), format!("of key {}", hex(key))));
-    named.chain(of_keys).find_map(|(view, what)| match view {
+    named_regions.chain(of_keys).find_map(|(view, description)| match view {
         // A new PD cannot tell yet whether the region exists.
-        None if is_new(state, now) => Some(format!("PD is new, and has not heard of region {what} yet")),
+        None if is_new(state, now) => Some(format!("PD is new, and has not heard of region {description} yet")),
         Some(view) if view.leader.is_none() || view.term.0 == 0 => {
             Some(format!("region {} has no leader right now", view.id().0))
         }

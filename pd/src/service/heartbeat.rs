@@ -183,8 +183,8 @@ impl Service {
         self.oracle.lock().clocks = state.cluster.clocks();
         if request.full {
             let id = |r: &proto::wire::RegionStatus| RegionId(r.region.as_ref().map_or(0, |r| r.id));
-            let led = request.regions.iter().map(id).collect();
-            state.cluster.retain_led(store, &led);
+            let led_regions = request.regions.iter().map(id).collect();
+            state.cluster.retain_led(store, &led_regions);
         }
         for region in request.regions {
             if state.cluster.observe_region(now, region) == ReportOutcome::Malformed {

@@ -78,8 +78,8 @@ impl Service {
         predecessors: &[u64],
     ) -> Result<u64, Failure> {
         let evicted = self.evicted_by(now, &requested_store.address, predecessors)?;
-        let taken = self.state.lock().ids.take(Sequence::Cluster, 1);
-        let (id, next) = taken.ok_or(Failure::Refused("the ids are used up".into()))?;
+        let allocated = self.state.lock().ids.take(Sequence::Cluster, 1);
+        let (id, next) = allocated.ok_or(Failure::Refused("the ids are used up".into()))?;
         let record = wire::Store { id, state: wire::StoreState::Up as i32, ..requested_store };
         tracing::info!(store = id, address = record.address, "a new store joins");
         let records: Vec<_> = evicted.into_iter().chain([record]).collect();

@@ -32,8 +32,8 @@ struct Meta {
 impl Meta {
     fn check(&self) -> Result<(), MetaError> {
         let current = self.region.term.load(Ordering::SeqCst);
-        let gone = || MetaError::NotLeading(Box::new(RegionError::not_leader(PD_REGION, None, Term(current))));
-        (self.term == current).then_some(()).ok_or_else(gone)
+        let not_leading = || MetaError::NotLeading(Box::new(RegionError::not_leader(PD_REGION, None, Term(current))));
+        (self.term == current).then_some(()).ok_or_else(not_leading)
     }
 }
 

@@ -293,9 +293,9 @@ impl Replicas {
     pub(crate) fn remove(&self, region: RegionId) {
         self.led_awake.lock().remove(&region);
         let watched = self.watched.lock();
-        let gone = self.get(region);
+        let removed = self.get(region);
         self.change(region, |shard| shard.remove(&region));
-        gone.iter().for_each(|replica| replica.changed.notify_waiters());
+        removed.iter().for_each(|replica| replica.changed.notify_waiters());
         if let Some(sender) = watched.get(&region) {
             tell(sender, || Leadership::NONE);
         }

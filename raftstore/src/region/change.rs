@@ -242,15 +242,15 @@ impl Replica {
     fn check_promoted(&self, now: Instant, step: &Step) -> Result<(), AdminError> {
         let id = self.region.id;
         let progress = self.progress(now);
-        let of = |peer: PeerId| progress.iter().find(|p| p.peer == peer);
+        let progress_of = |peer: PeerId| progress.iter().find(|p| p.peer == peer);
         let last = self.node.raft.raft_log.last_index();
         for promoted in step.promoted() {
             // Check first that the learner has received a snapshot. While the log is short, even a peer without any
             // data lags by only a few entries.
-            if of(promoted).is_none_or(|p| p.needs_snapshot) {
+            if progress_of(promoted).is_none_or(|p| p.needs_snapshot) {
                 return Err(refused(format!("{promoted} of {id} has no data yet: a learner becomes a voter with it")));
             }
-            let lacks = of(promoted).map_or(last, |p| last - p.matched.0);
+            let lacks = progress_of(promoted).map_or(last, |p| last - p.matched.0);
             if lacks > CAUGHT_UP_ENTRIES {
                 return Err(refused(format!(
                     "{promoted} lacks {lacks} entries of {id}: a learner becomes a voter when it lacks at most \
@@ -264,12 +264,12 @@ impl Replica {
     /// Checks that a quorum of the voters after the change is alive.
     fn check_living(&self, now: Instant, step: &Step) -> Result<(), AdminError> {
         let (id, progress) = (self.region.id, self.progress(now));
-        let of = |peer: PeerId| progress.iter().find(|p| p.peer == peer);
+        let progress_of = |peer: PeerId| progress.iter().find(|p| p.peer == peer);
         let peers = step.peers_after(&self.region);
         let voters: Vec<_> = membership::voters_to_be(&peers).collect();
         // Do not count a peer that waits for a snapshot as alive. It may have no data at all, and then it cannot vote.
         let counts = |p: &PeerProgress| p.active && !p.needs_snapshot;
-        let alive = voters.iter().filter(|&&voter| of(voter).is_some_and(counts)).count();
+        let alive = voters.iter().filter(|&&voter| progress_of(voter).is_some_and(counts)).count();
         if alive <= voters.len() / 2 && !self.config.has(Planted::RemoveBelowQuorum) {
             let (voters, needed) = (voters.len(), voters.len() / 2 + 1);
             return Err(refused(format!(

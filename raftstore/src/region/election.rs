@@ -57,7 +57,7 @@ impl Election {
     /// leader's lease still rests.
     pub(super) fn new(ticks: u32, seed: u64, fresh: bool, eager: bool) -> Self {
         let silent_ticks = if fresh { 0 } else { ticks };
-        let led = (false, Term::default());
+        let leadership = (false, Term::default());
         Election {
             ticks,
             random: seed,
@@ -66,7 +66,7 @@ impl Election {
             silent_ticks,
             eager,
             waited: 0,
-            led,
+            led: leadership,
             lost_quorum: false,
         }
     }

@@ -356,7 +356,7 @@ impl Replica {
     }
 
     fn ask_target(&self, prepared: &PreparedMerge, abandon: bool, out: &mut Outbox) {
-        let ask = wire::MergeAsk {
+        let merge_request = wire::MergeAsk {
             source_id: self.region.id.0,
             source_epoch: Some(self.region.epoch.into()),
             target_epoch: Some(prepared.into.epoch.into()),
@@ -367,7 +367,7 @@ impl Replica {
                 region_id: prepared.into.id.0,
                 from: Some(self.peer.into()),
                 to: Some(peer.into()),
-                merge_ask: Some(ask),
+                merge_ask: Some(merge_request),
                 ..wire::RaftMessage::default()
             };
             out.messages.push((peer.store, envelope));

@@ -517,17 +517,17 @@ impl Replica {
     /// Reacts to a change of role or term. Call it after anything that may cause one.
     fn notice_changes(&mut self, now: Instant, out: &mut Outbox) {
         self.set_election_timeout();
-        let led = (self.leads(), self.term());
-        let stepped_down = !led.0 && self.election.led == (true, led.1);
+        let leadership = (self.leads(), self.term());
+        let stepped_down = !leadership.0 && self.election.led == (true, leadership.1);
         self.election.lost_quorum = (self.election.lost_quorum || stepped_down) && self.leader().is_none();
-        if led == self.election.led {
+        if leadership == self.election.led {
             return;
         }
         if self.election.led.0 {
             info!(
                 region = self.region.id.0,
                 peer = self.peer.id.0,
-                term = led.1.0,
+                term = leadership.1.0,
                 led_in = self.election.led.1.0,
                 leader = self.leader().map(|l| l.id.0),
                 "leadership lost: a higher term was seen or no quorum answers"
@@ -538,11 +538,11 @@ impl Replica {
             self.changes.leadership_lost(self.config.election_ticks, &mut out.replies);
             self.node.skip_bcast_commit(true);
         }
-        if led.0 {
-            info!(region = self.region.id.0, peer = self.peer.id.0, term = led.1.0, "elected leader");
-            self.lease.start(led.1, now);
+        if leadership.0 {
+            info!(region = self.region.id.0, peer = self.peer.id.0, term = leadership.1.0, "elected leader");
+            self.lease.start(leadership.1, now);
         }
-        self.election.led = led;
+        self.election.led = leadership;
         self.changes.merging.led_anew();
     }
 

@@ -98,11 +98,11 @@ impl Replica {
             conf_ver => conf_ver < self.region.epoch.conf_ver,
         };
         let stale = self.is_initialised() && self.region.peer(from.id).is_none() && behind;
-        let stands = || {
+        let is_campaigning = || {
             let kind = message::decode(envelope).map(|m| m.get_msg_type());
             matches!(kind, Ok(MessageType::MsgRequestVote | MessageType::MsgRequestPreVote))
         };
-        if stale && (envelope.asks || stands()) {
+        if stale && (envelope.asks || is_campaigning()) {
             debug!(region = self.region.id.0, from = from.id.0, "a replica that is no peer any more is told so");
             let answer = wire::RaftMessage {
                 region_id: self.region.id.0,

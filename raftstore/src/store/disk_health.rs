@@ -139,9 +139,9 @@ impl StoreCore {
         let fit_stores =
             Vec::from_iter(self.beats.live_stores().filter(|store| self.leadership_refusal(*store).is_none()));
         let able = |store| fit_stores.contains(&store);
-        let led = self.replicas.iter_mut().filter(|(_, replica)| replica.leads());
+        let led_replicas = self.replicas.iter_mut().filter(|(_, replica)| replica.leads());
         // Replicas are visited in order of region id, so PD's region (id 1) is transferred first.
-        let transferred = led.filter_map(|(region, replica)| replica.give_up(now, able).then_some(*region));
+        let transferred = led_replicas.filter_map(|(region, replica)| replica.give_up(now, able).then_some(*region));
         self.dirty.extend(transferred.take(HANDED_OVER_A_TICK));
     }
 }

@@ -322,13 +322,13 @@ impl Script {
 
     fn turn(&mut self, id: u64, events: Vec<Event>) -> Outcome {
         let now = self.clock.now();
-        let Some(life) = self.nodes.get_mut(&id).and_then(|n| n.life.as_mut()) else { return Ok(()) };
-        let before = life.handle.statuses();
-        let mut effects = life.core.turn(now, events);
+        let Some(running) = self.nodes.get_mut(&id).and_then(|n| n.life.as_mut()) else { return Ok(()) };
+        let before = running.handle.statuses();
+        let mut effects = running.core.turn(now, events);
         let replies = std::mem::take(&mut effects.replies);
-        life.handle.answer(&mut effects);
+        running.handle.answer(&mut effects);
         effects.replies = replies;
-        let after = life.handle.statuses();
+        let after = running.handle.statuses();
         for ReplicaStatus { view: new, .. } in &after {
             let region = new.region.id;
             match before.iter().find(|b| b.view.region.id == region) {
@@ -455,7 +455,7 @@ impl Script {
     /// Returns each region's newest metadata across all stores.
     fn regions(&self) -> Vec<Region> {
         let mut newest = BTreeMap::<RegionId, Region>::new();
-        let seen = self.nodes.values().filter_map(|n| n.life.as_ref()).flat_map(|life| life.handle.statuses());
+        let seen = self.nodes.values().filter_map(|n| n.life.as_ref()).flat_map(|running| running.handle.statuses());
         for region in self.founded.iter().cloned().chain(seen.map(|s| Region::clone(&s.view.region))) {
             let newest_region = newest.entry(region.id).or_insert_with(|| region.clone());
             if newest_region.epoch < region.epoch {
@@ -595,8 +595,8 @@ impl Script {
     fn lease(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let (id, region) = replica(args)?;
         let target = self.target(region)?;
-        let life = self.nodes.get(&id).and_then(|n| n.life.as_ref()).ok_or("it is down")?;
-        let verdict = match life.handle.try_snapshot(&target) {
+        let running = self.nodes.get(&id).and_then(|n| n.life.as_ref()).ok_or("it is down")?;
+        let verdict = match running.handle.try_snapshot(&target) {
             None => "no lease: a quorum must be asked".to_string(),
             Some(Ok(snapshot)) => format!("the lease of term {} holds", snapshot.term.0),
             Some(Err(e)) => e.to_string(),

@@ -121,11 +121,11 @@ impl StoreCore {
             let reason = "another peer takes its place on this store";
             return out.removed.push(Removal { region, epoch, reason, merged: None });
         }
-        if let Some(gone) = &envelope.gone {
+        if let Some(removed_from) = &envelope.gone {
             // Act on a removal notice only if it is for this peer id. The store may have rejoined the region as a new
             // peer since.
-            if let (Ok(gone), true) = (Region::try_from(gone.clone()), to.is_some_and(|to| to.id == own_id)) {
-                replica.told_of_removal(gone, out);
+            if let (Ok(removed_from), true) = (Region::try_from(removed_from.clone()), to.is_some_and(|to| to.id == own_id)) {
+                replica.told_of_removal(removed_from, out);
             }
         } else if !replica.answer_stranger(&envelope, out) {
             replica.receive(now, &envelope, out);
@@ -200,12 +200,12 @@ impl StoreCore {
         outcomes: &[EntryOutcome],
         out: &mut Outbox,
     ) {
-        let stands = self.replicas.get(&parent).is_some_and(|parent| parent.leads());
+        let campaigns = self.replicas.get(&parent).is_some_and(|parent| parent.leads());
         for outcome in outcomes {
             match &outcome.change {
                 Some(Ok(RegionChange::Split { regions, born })) => {
                     for region in regions.iter().filter(|r| born.contains(&r.id)) {
-                        self.give_birth(now, region.clone(), stands, out);
+                        self.give_birth(now, region.clone(), campaigns, out);
                     }
                 }
                 Some(Ok(RegionChange::Merge { region, step: MergeStep::Absorbed { source } })) => {
@@ -216,7 +216,7 @@ impl StoreCore {
         }
     }
 
-    fn give_birth(&mut self, now: Instant, region: Arc<Region>, stands: bool, out: &mut Outbox) {
+    fn give_birth(&mut self, now: Instant, region: Arc<Region>, campaigns: bool, out: &mut Outbox) {
         let id = region.id;
         let peer = region.peer_on(self.config.store).expect("a region is born where it has a peer");
         out.begin_log(id, first_records());
@@ -228,7 +228,7 @@ impl StoreCore {
         for envelope in self.absent.take_waiting(id) {
             replica.receive(now, &envelope, out);
         }
-        if stands {
+        if campaigns {
             replica.stand_at_birth(now, out);
         }
         self.replicas.insert(id, replica);

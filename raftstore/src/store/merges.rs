@@ -190,11 +190,11 @@ impl StoreCore {
         else {
             return;
         };
-        let stands = || {
+        let is_campaigning = || {
             let kind = message::decode(envelope).map(|m| m.get_msg_type());
             matches!(kind, Ok(MessageType::MsgRequestVote | MessageType::MsgRequestPreVote))
         };
-        if envelope.asks || stands() {
+        if envelope.asks || is_campaigning() {
             let verdict = wire::MergeVerdict {
                 source_epoch: Some(buried.epoch.into()),
                 target_id: into.0,

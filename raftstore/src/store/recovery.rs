@@ -172,15 +172,15 @@ fn narrowed(region: &mut Region, keeps: &KeyRange, version: u64) -> Result<Vec<W
     };
     let mut ops = Vec::new();
     if range != old {
-        let mut gone = |start: &Bytes, end: &Bytes| {
+        let mut clear_range = |start: &Bytes, end: &Bytes| {
             let clear = |cf| WriteOp::DeleteRange(cf, start.clone(), end.clone());
             ops.extend([Cf::Data, Cf::Lock].map(clear));
         };
         if old.start < range.start {
-            gone(&old.start, &range.start);
+            clear_range(&old.start, &range.start);
         }
         if !range.end.is_empty() && range.end != old.end {
-            gone(&range.end, &old.end);
+            clear_range(&range.end, &old.end);
         }
     }
     region.epoch.version = region.epoch.version.max(version) + 1;

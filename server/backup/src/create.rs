@@ -99,14 +99,14 @@ pub async fn take(nodes: &Nodes, storage: &Storage, trigger: Trigger) -> anyhow:
         written: Cell::new(0),
     };
     let full_speed = trigger == Trigger::Command { full_speed: true };
-    let taken = tokio::select! {
+    let outcome = tokio::select! {
         taken = job.run(begun, &borders) => taken,
         never = job.keep_hold() => match never {},
         never = job.watch_clients(), if !full_speed => match never {},
     };
     // Ignore a failure: the snapshot's protection from garbage collection expires by itself.
     let _ = timeout(RENEW_PATIENCE, nodes.call(None, async |node| service(node).end_backup(hold).await)).await;
-    Ok((taken?, job.written.get()))
+    Ok((outcome?, job.written.get()))
 }
 
 /// Returns the newest backup in the location, if it is of this cluster and its manifest is intact. Fails if it has

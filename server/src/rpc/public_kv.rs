@@ -105,8 +105,8 @@ fn patience(metadata: &MetadataMap) -> Result<Duration, Status> {
 /// Runs `call` with the timeout `patience`. If it is still running just before that time is up, it fails with
 /// DEADLINE_EXCEEDED.
 async fn with_timeout<T>(patience: Duration, call: impl Future<Output = Result<T, SpaceError>>) -> Result<T, Status> {
-    let ours = patience - BEFORE_THE_TRANSPORT.min(patience / 10);
-    match select(std::pin::pin!(call), SystemClock.sleep(ours)).await {
+    let own_timeout = patience - BEFORE_THE_TRANSPORT.min(patience / 10);
+    match select(std::pin::pin!(call), SystemClock.sleep(own_timeout)).await {
         Either::Left((answer, _)) => answer.map_err(status),
         Either::Right(_) => {
             Err(Status::deadline_exceeded(format!("not done within {patience:?}; a write may be made yet")))

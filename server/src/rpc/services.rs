@@ -130,8 +130,8 @@ impl Raft for Services {
     }
 
     async fn snapshot(&self, chunks: Request<Streaming<SnapshotChunk>>) -> Answer<SnapshotReceived> {
-        let taken = snapshots::receive(chunks.into_inner(), |head| self.node.receive_snapshot(head)).await;
-        Ok(Response::new(SnapshotReceived { refusal: taken.err().unwrap_or_default() }))
+        let received = snapshots::receive(chunks.into_inner(), |head| self.node.receive_snapshot(head)).await;
+        Ok(Response::new(SnapshotReceived { refusal: received.err().unwrap_or_default() }))
     }
 }
 

@@ -100,8 +100,8 @@ pub(super) async fn receive(
     let mut receiving = begin(head)?;
     while let Some(kind) = next(&mut chunks).await? {
         let Kind::Block(block) = kind else { return Err("a second head".into()) };
-        let (taken, back) = on_disk(move || (receiving.block(&block), receiving)).await?;
-        taken?;
+        let (result, back) = on_disk(move || (receiving.block(&block), receiving)).await?;
+        result?;
         receiving = back;
     }
     on_disk(|| receiving.finish()).await?

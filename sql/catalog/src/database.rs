@@ -160,17 +160,17 @@ impl CatalogChanges {
         if database == FIRST {
             return Cow::Borrowed(self);
         }
-        let named = |schema: &str| stored(database, schema);
+        let stored_schema = |schema: &str| stored(database, schema);
         let mut changes = self.clone();
         for descriptor in changes.put.iter_mut().chain(&mut changes.dropped).chain(changes.base_tables.values_mut()) {
-            *descriptor = table(descriptor, &named(&descriptor.schema));
+            *descriptor = table(descriptor, &stored_schema(&descriptor.schema));
         }
         changes
             .put_sequences
             .iter_mut()
-            .for_each(|descriptor| *descriptor = sequence(descriptor, &named(&descriptor.schema)));
+            .for_each(|descriptor| *descriptor = sequence(descriptor, &stored_schema(&descriptor.schema)));
         let objects = changes.put_objects.iter_mut().filter(|object| object.kind != ObjectKind::Database);
-        objects.for_each(|descriptor| *descriptor = object(descriptor, &named(&descriptor.schema)));
+        objects.for_each(|descriptor| *descriptor = object(descriptor, &stored_schema(&descriptor.schema)));
 
         Cow::Owned(changes)
     }

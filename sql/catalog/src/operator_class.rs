@@ -33,8 +33,8 @@ impl CatalogSnapshot {
     /// Returns the class of a new index key of the type `of`: the one that it names, or else the default one.
     ///
     /// Fails with 42704 if there is none, with 42804 if it is for another type, and with 0A000 if it is a user's.
-    pub fn class_of_key(&self, method: &str, type_oid: u32, named: Option<&RelationName>) -> SqlResult<KeyClass<'_>> {
-        let Some(named) = named else {
+    pub fn class_of_key(&self, method: &str, type_oid: u32, explicit_class: Option<&RelationName>) -> SqlResult<KeyClass<'_>> {
+        let Some(explicit_class) = explicit_class else {
             self.check_no_user_default(method, type_oid)?;
             return self.class_of_stored_key(method, type_oid, None);
         };
@@ -42,18 +42,18 @@ impl CatalogSnapshot {
         if !path.contains(&PG_CATALOG) {
             path.insert(0, PG_CATALOG);
         }
-        for schema in named.schema.as_deref().map_or(path, |schema| vec![schema]) {
-            let is_named = |object: &&Object| object.schema == schema && object.name == named.name;
+        for schema in explicit_class.schema.as_deref().map_or(path, |schema| vec![schema]) {
+            let is_named = |object: &&Object| object.schema == schema && object.name == explicit_class.name;
             if self.user_classes(method).any(|(candidate, ..)| is_named(&candidate)) {
                 return Err(SqlError::unsupported("an index with a user-defined operator class"));
             }
-            let is_here = |class: &&IndexClass| class.name == named.name && self.schema_of_class(class) == Some(schema);
+            let is_here = |class: &&IndexClass| class.name == explicit_class.name && self.schema_of_class(class) == Some(schema);
             if index_classes::of_method(method).any(|class| is_here(&class)) {
-                return self.class_of_stored_key(method, type_oid, Some(named));
+                return self.class_of_stored_key(method, type_oid, Some(explicit_class));
             }
         }
-        named.schema.iter().try_for_each(|schema| self.securable_schema(schema).map(drop))?;
-        Err(undefined(method, named))
+        explicit_class.schema.iter().try_for_each(|schema| self.securable_schema(schema).map(drop))?;
+        Err(undefined(method, explicit_class))
     }
 
     /// Returns the class of a key of an existing index, whatever the search path. Fails as [`Self::class_of_key`] does.
@@ -61,17 +61,17 @@ impl CatalogSnapshot {
         &self,
         method: &str,
         type_oid: u32,
-        named: Option<&RelationName>,
+        explicit_class: Option<&RelationName>,
     ) -> SqlResult<KeyClass<'_>> {
         let classes = Vec::from_iter(
             index_classes::of_method(method).filter(|candidate| self.schema_of_class(candidate).is_some()),
         );
         let default = index_classes::default_among(&classes, type_oid);
-        let class = match named {
-            Some(named) => classes
+        let class = match explicit_class {
+            Some(explicit_class) => classes
                 .into_iter()
-                .find(|candidate| candidate.name == named.name)
-                .ok_or_else(|| undefined(method, named))?,
+                .find(|candidate| candidate.name == explicit_class.name)
+                .ok_or_else(|| undefined(method, explicit_class))?,
             None => default.ok_or_else(|| index_classes::no_default(method, type_oid))?,
         };
         class.check_input(type_oid)?;

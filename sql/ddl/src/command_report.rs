@@ -158,28 +158,28 @@ impl ExecutedCommand {
     }
 
     /// Returns everything that the command has dropped. `named` are the objects of DROP or DROP OWNED.
-    pub fn dropped(&self, mut named: Vec<Address>) -> DroppedObjects {
+    pub fn dropped(&self, mut targets: Vec<Address>) -> DroppedObjects {
         let (before, after) = (&self.before, &self.after);
         // A dropped column stays in `pg_attribute` under another name.
         let identity = |catalog, address: &Address| identify(catalog, *address).ok()?.1.map(|found| found.text);
         let is_gone = |address: &Address| identity(after, address) != identity(before, address);
         let parts = self.command.dropped_parts.iter().flat_map(|part| self.with_inherited(part));
-        named.extend(parts.filter_map(|part| resolve(before, &part).ok()).filter(is_gone));
+        targets.extend(parts.filter_map(|part| resolve(before, &part).ok()).filter(is_gone));
         if self.command.tag == "ALTER PUBLICATION" {
             let members = before.of_kind(ObjectKind::PublishedTable).chain(before.of_kind(ObjectKind::PublishedSchema));
-            named.extend(members.filter(|member| !after.has(member.id)).filter_map(|member| member.own_address()));
+            targets.extend(members.filter(|member| !after.has(member.id)).filter_map(|member| member.own_address()));
         }
-        let objects = match DropClosure::of(before, &named) {
+        let objects = match DropClosure::of(before, &targets) {
             Ok(closure) => {
                 let addresses = closure
                     .addresses()
                     .rev()
                     .filter(|candidate| candidate.column == 0 || !closure.has(candidate.whole()));
                 addresses
-                    .map(|address| (address, named.contains(&address), closure.is_normal_dependent(address)))
+                    .map(|address| (address, targets.contains(&address), closure.is_normal_dependent(address)))
                     .collect()
             }
-            Err(_) => named.iter().map(|address| (*address, true, false)).collect(),
+            Err(_) => targets.iter().map(|address| (*address, true, false)).collect(),
         };
         DroppedObjects { catalog: Arc::clone(before), objects }
     }

@@ -76,7 +76,7 @@ pub fn put(pending: &mut PendingDdl, id: u32, (subject, holder): (Address, Secur
 
 /// Drops the comments on the columns, indexes and constraints that a statement has dropped.
 pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) {
-    let mut gone = Vec::new();
+    let mut dropped = Vec::new();
     for table in pending.tables_since(before) {
         let is_gone = |Description { subject, .. }| match subject.column {
             0 if subject.oid == oids::of(table.id) => false,
@@ -84,7 +84,7 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) {
             id => table.columns.iter().all(|column| column.id != id),
         };
         let notes = pending.catalog.users_of(table.id).filter(|note| read_note(before, note).is_some_and(is_gone));
-        gone.extend(notes.map(|note| note.id));
+        dropped.extend(notes.map(|note| note.id));
     }
-    gone.into_iter().for_each(|id| pending.drop_object(id));
+    dropped.into_iter().for_each(|id| pending.drop_object(id));
 }

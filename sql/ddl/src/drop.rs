@@ -79,8 +79,8 @@ impl Request {
                 ..pg::SessionSnapshot::default()
             };
             let found = object::names_for(&parsed, &session_snapshot, catalog)?.dropped_by(&parsed, &session_snapshot);
-            let (named, skipped) = found.map_err(|error| SqlError::located(error, sql))?;
-            (request.named, request.skipped) = (named, skipped.into_iter().map(object::notice).collect());
+            let (targets, skipped) = found.map_err(|error| SqlError::located(error, sql))?;
+            (request.named, request.skipped) = (targets, skipped.into_iter().map(object::notice).collect());
         }
         for entity in request.named.iter().filter_map(|address| catalog.entity(*address)) {
             catalog.holder(entity)?.iter().try_for_each(|holder| catalog.check_drop(holder))?;

@@ -99,8 +99,8 @@ impl Drop for DemandGuard<'_> {
 impl Pool {
     fn take(&self, into: &mut Vec<i64>, count: usize) -> bool {
         let mut values = self.values.lock();
-        let taken = values.len().min(count - into.len());
-        into.extend(values.drain(..taken));
+        let taken_count = values.len().min(count - into.len());
+        into.extend(values.drain(..taken_count));
         into.len() == count
     }
 }
@@ -243,11 +243,11 @@ impl Sequences {
                 owner.clone()
             };
             let timeout = *self.lock_timeout.lock();
-            let ask =
+            let lock_request =
                 TableLockRequest { wait: true, timeout, label: Bytes::from(format!("sequence {}", sequence.name)) };
             let request = WeakLockRequest { table: sequence.id, mode, held: fence.held(sequence.id) };
             fence.wants(Some((sequence.id, mode)));
-            let waited = Box::pin(tables.wait(&txn, request, &ask)).await;
+            let waited = Box::pin(tables.wait(&txn, request, &lock_request)).await;
             fence.wants(None);
             waited?;
         }

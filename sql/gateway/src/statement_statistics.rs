@@ -44,8 +44,8 @@ impl Default for Statements {
 
 /// Returns whether any database has the extension `pg_stat_statements`.
 pub fn are_counted(all: &CatalogSnapshot) -> bool {
-    let mut named = all.candidates(EXTENSION).filter_map(|id| all.object(id));
-    named.any(|object| object.kind == ObjectKind::Extension && object.name == EXTENSION)
+    let mut extensions = all.candidates(EXTENSION).filter_map(|id| all.object(id));
+    extensions.any(|object| object.kind == ObjectKind::Extension && object.name == EXTENSION)
 }
 
 impl Statements {

@@ -164,14 +164,14 @@ impl Space {
     /// Returns the distance between two vectors, each with its [`Header::factor`]. The Euclidean distance is squared.
     #[inline(always)]
     fn compare_vectors(self, left: &[u8], left_factor: f32, right: &[u8], right_factor: f32) -> f32 {
-        let (of, left, right) = (self.index.of, &left[LENGTH_BYTES..], &right[LENGTH_BYTES..]);
+        let (vector_type, left, right) = (self.index.of, &left[LENGTH_BYTES..], &right[LENGTH_BYTES..]);
         let square = |difference: f32| difference * difference;
         let distance = match self.index.metric {
-            Metric::L2 => sum(of, left, right, |a, b| square(a - b)),
+            Metric::L2 => sum(vector_type, left, right, |a, b| square(a - b)),
             // Between vectors of length 1, the Euclidean distance grows with the cosine distance.
-            Metric::Cosine => sum(of, left, right, |a, b| square(a * left_factor - b * right_factor)),
-            Metric::InnerProduct => -sum(of, left, right, |a, b| a * b),
-            Metric::L1 => sum(of, left, right, |a, b| (a - b).abs()),
+            Metric::Cosine => sum(vector_type, left, right, |a, b| square(a * left_factor - b * right_factor)),
+            Metric::InnerProduct => -sum(vector_type, left, right, |a, b| a * b),
+            Metric::L1 => sum(vector_type, left, right, |a, b| (a - b).abs()),
             Metric::Hamming => count_bits(left, right, |a, b| a ^ b),
             Metric::Jaccard => {
                 1.0 - count_bits(left, right, |a, b| a & b) / count_bits(left, right, |a, b| a | b).max(1.0)

@@ -519,7 +519,7 @@ impl rupg_analyze::Env for Runtime<'_> {
     }
     fn compare(&self, oid: u32, a: &Value, b: &Value) -> Result<std::cmp::Ordering> {
         let collators = self.names().map_or(&[][..], |names| &names.collations.of_bounds[..]);
-        let Some((_, Some(collator))) = collators.iter().find(|(of, _)| *of == oid) else {
+        let Some((_, Some(collator))) = collators.iter().find(|(collation_oid, _)| *collation_oid == oid) else {
             return crate::compat::partition_keys::compare(oid, a, b, self);
         };
         let [a, b] = [a, b].map(|bound| collator.keyed(bound, crate::functions::collations::runtime::text_form(oid)));

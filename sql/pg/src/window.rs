@@ -210,7 +210,7 @@ impl WindowFrame {
         let Some(offset) = &self.offsets[usize::from(is_end)] else {
             return Ok(if bound == FrameBound::CurrentRow { count(0) } else { FrameEdge::Unbounded });
         };
-        let refuse = |state, what| Err(Error::new(state, format!("frame {name} offset must not be {what}")));
+        let refuse = |state, problem| Err(Error::new(state, format!("frame {name} offset must not be {problem}")));
         let is_preceding = bound == FrameBound::Preceding;
         match offset.eval(environment)? {
             Value::Null => refuse(SqlState::NULL_VALUE_NOT_ALLOWED, "null"),

@@ -245,25 +245,25 @@ impl<'a> Batch<'a> {
 
     fn parse(&mut self, change: &RowChange, mapping: &Mapping) -> SqlResult<(Arc<Destination>, Write)> {
         let new = change.new.as_deref().map(|tuple| self.values(mapping, tuple)).transpose()?.unwrap_or_default();
-        let mut named = vec![Datum::Null; mapping.table.columns.len()];
+        let mut named_row = vec![Datum::Null; mapping.table.columns.len()];
         if change.operation == Operation::Insert {
             // PostgreSQL leaves an unchanged long value out when a row filter turns an update into an insert.
             for (value, at) in new.into_iter().zip(&mapping.positions) {
                 let name = &mapping.table.columns[*at].name;
-                named[*at] =
+                named_row[*at] =
                     value.ok_or_else(|| value_not_sent(&format!("the value of column \"{name}\" of a new row")))?;
             }
-            self.fill_defaults(mapping, &mut named)?;
-            let destination = self.route(mapping, &named)?;
-            let row = destination.convert(named);
+            self.fill_defaults(mapping, &mut named_row)?;
+            let destination = self.route(mapping, &named_row)?;
+            let row = destination.convert(named_row);
             return Ok((destination, Write::Insert(row)));
         }
         let old = change.old.as_deref().map(|tuple| self.values(mapping, tuple)).transpose()?;
         let identifying = old.as_ref().unwrap_or(&new);
         for (value, at) in identifying.iter().zip(&mapping.positions) {
-            named[*at] = value.clone().unwrap_or_default();
+            named_row[*at] = value.clone().unwrap_or_default();
         }
-        let destination = self.route(mapping, &named)?;
+        let destination = self.route(mapping, &named_row)?;
         let locator = destination.locator.as_ref().map_err(Clone::clone)?;
         let is_left_out = |(value, at): (&Option<Datum>, &usize)| value.is_none() && locator.columns.contains(at);
         // A partition may have a narrower identity than the table under whose name it is published.
@@ -271,7 +271,7 @@ impl<'a> Batch<'a> {
         if lacks_old_row || identifying.iter().zip(&destination.positions).any(is_left_out) {
             return Err(value_not_sent("the old values that identify a row"));
         }
-        let identity = destination.identity(&destination.convert(named), &self.settings)?;
+        let identity = destination.identity(&destination.convert(named_row), &self.settings)?;
         let write =
             if change.operation == Operation::Update { Write::Update(identity, new) } else { Write::Delete(identity) };
         Ok((destination, write))
@@ -292,10 +292,10 @@ impl<'a> Batch<'a> {
     }
 
     /// Returns the table that stores a row of the mapping's table. Fails with 23514 if no partition accepts it.
-    fn route(&mut self, mapping: &Mapping, named: &[Datum]) -> SqlResult<Arc<Destination>> {
+    fn route(&mut self, mapping: &Mapping, named_row: &[Datum]) -> SqlResult<Arc<Destination>> {
         let mut oid = catalog::oids::of(mapping.table.id);
         if let Some((names, router)) = &mapping.router {
-            let values = visible_values(&mapping.table, named)?;
+            let values = visible_values(&mapping.table, named_row)?;
             oid = self.session.with_runtime(names, HostScope::default(), |_, runtime| {
                 Ok(router.lock().route(oid, values, runtime)?.0)
             })?;
@@ -626,11 +626,11 @@ impl<'a> Batch<'a> {
             }
         }
         if mapping.router.is_some() && !target.is_within_bound(&row, &SessionEvaluator::new(self.session))? {
-            let named =
+            let named_row =
                 Vec::from_iter(destination.layout.iter().map(|at| at.map_or(Datum::Null, |at| row[at].clone())));
-            let other = self.route(mapping, &named)?;
+            let other = self.route(mapping, &named_row)?;
             self.remove(destination, old_key, &old, true)?;
-            return self.insert(&other, other.convert(named));
+            return self.insert(&other, other.convert(named_row));
         }
         if !self.fire_before(destination, Operation::Update, Some((&old_key, &old)), Some(&mut row))? {
             return Ok(());

@@ -193,12 +193,12 @@ impl Destination {
     fn new(
         table: &Table,
         remote: &RemoteRelation,
-        named: &TableDescriptor,
+        named_table: &TableDescriptor,
         named_positions: &[usize],
         names: Option<&Arc<AnalyzerCatalog>>,
     ) -> SqlResult<Self> {
         table.check_collator_versions()?;
-        let positions = named_positions.iter().map(|at| table.place_of(&named.columns[*at].name));
+        let positions = named_positions.iter().map(|at| table.place_of(&named_table.columns[*at].name));
         let positions = positions.collect::<SqlResult<Vec<_>>>()?;
         let mut generated = Vec::new();
         for (at, column) in table.visible() {
@@ -208,7 +208,7 @@ impl Destination {
         }
         let target = Target::of(table);
         Ok(Destination {
-            layout: named.columns.iter().map(|column| table.place_of(&column.name).ok()).collect(),
+            layout: named_table.columns.iter().map(|column| table.place_of(&column.name).ok()).collect(),
             locator: RowLookup::new(&target, remote, &positions),
             triggers: names.map(|names| RowTriggers::new(names, table, &positions)).transpose()?.flatten(),
             target,
@@ -222,9 +222,9 @@ impl Destination {
     }
 
     /// Converts a row of the mapping's table to a row of this one.
-    pub fn convert(&self, named: Vec<Datum>) -> Vec<Datum> {
+    pub fn convert(&self, named_row: Vec<Datum>) -> Vec<Datum> {
         let mut row = vec![Datum::Null; self.table().columns.len()];
-        for (at, datum) in self.layout.iter().zip(named) {
+        for (at, datum) in self.layout.iter().zip(named_row) {
             if let Some(at) = at {
                 row[*at] = datum;
             }

@@ -164,8 +164,8 @@ impl Worker {
         mut stream: Stream,
         retry_at: Option<Instant>,
     ) -> Result<(), WorkerError> {
-        let (mut heard, mut answered) = (self.now(), self.now());
-        self.reported = (heard, 0);
+        let (mut last_received, mut answered) = (self.now(), self.now());
+        self.reported = (last_received, 0);
         while stream.is_in_transaction() || retry_at.is_none_or(|time| self.now() < time) {
             let received = self.receive(publisher, &mut stream).await;
             let (transactions, is_silent) = (stream.take(), received == Ok(false));
@@ -177,8 +177,8 @@ impl Worker {
             received?;
             self.measure_lag(transactions.last(), !is_silent && !stream.is_in_transaction());
             let now = self.now();
-            heard = if is_silent { heard } else { now };
-            if now.since(heard) > SILENCE_LIMIT {
+            last_received = if is_silent { last_received } else { now };
+            if now.since(last_received) > SILENCE_LIMIT {
                 let message = "terminating logical replication worker due to timeout";
                 return Err(SqlError::new(SqlState::CONNECTION_FAILURE, message).into());
             }

@@ -268,7 +268,7 @@ fn number(datum: &Datum) -> Option<u32> {
 }
 
 /// Deparses a view, function or trigger. `arguments` holds its oid or name, and optionally the `pretty` flag.
-pub fn shown(snapshot: &CatalogSnapshot, what: DefinitionFunction, arguments: &[Datum]) -> SqlResult<Datum> {
+pub fn shown(snapshot: &CatalogSnapshot, definition_function: DefinitionFunction, arguments: &[Datum]) -> SqlResult<Datum> {
     let function = |name: &str| {
         let parts = oids::split_name(name);
         let mut functions = snapshot.of_kind(ObjectKind::Function);
@@ -280,13 +280,13 @@ pub fn shown(snapshot: &CatalogSnapshot, what: DefinitionFunction, arguments: &[
         [] => None,
     };
     let Some(oid) = oid else { return Ok(Datum::Null) };
-    if what == DefinitionFunction::View
+    if definition_function == DefinitionFunction::View
         && let Some(query) = pg::oids::id_of(oid).and_then(|id| snapshot.query_of(id))
     {
-        return shown(snapshot, what, &[&[Datum::Oid(oids::view(query.id))], &arguments[1..]].concat());
+        return shown(snapshot, definition_function, &[&[Datum::Oid(oids::view(query.id))], &arguments[1..]].concat());
     }
     let object = pg::oids::object_of(oid).and_then(|id| snapshot.object(id));
-    if what == DefinitionFunction::View && object.is_none() {
+    if definition_function == DefinitionFunction::View && object.is_none() {
         return Ok(pg::AnalyzerCatalog::query_of_system_view(oid)?.map_or(Datum::Null, Datum::text));
     }
     let names = object.map_or_else(
@@ -296,8 +296,8 @@ pub fn shown(snapshot: &CatalogSnapshot, what: DefinitionFunction, arguments: &[
     let schemas = snapshot.searched().lookup_order();
     // `pg_get_viewdef(view, wrap_column)` implies the pretty form.
     let pretty = matches!(arguments.get(1), Some(Datum::Bool(true) | Datum::Int4(_)));
-    match (names.shown(what, oid, &schemas, pretty).map_err(SqlError::from), object) {
-        (Err(_), Some(object)) if let Some(text) = stored_text(what, object) => {
+    match (names.shown(definition_function, oid, &schemas, pretty).map_err(SqlError::from), object) {
+        (Err(_), Some(object)) if let Some(text) = stored_text(definition_function, object) => {
             Ok(Datum::text(snapshot.without_aliases(&text)))
         }
         (result, _) => Ok(result?.map_or(Datum::Null, Datum::text)),
@@ -388,10 +388,10 @@ impl FunctionCatalog {
     }
 
     /// Returns the oid in the column `wanted` of the row of `pg_class` that has this oid in the column `known`.
-    fn class_column(&self, own_class: &str, oid: &Datum, wanted_class: &str) -> SqlResult<Option<u32>> {
+    fn class_column(&self, key_column: &str, oid: &Datum, result_column: &str) -> SqlResult<Option<u32>> {
         let Some(classes) = crate::table(&self.0, PG_CATALOG, "pg_class")? else { return Ok(None) };
-        let row = number(oid).and_then(|oid| classes.find(own_class, &Value::Oid(oid))?.pop());
-        Ok(row.zip(classes.place(wanted_class)).and_then(|(row, column)| classes.rows()[row][column].as_oid()))
+        let row = number(oid).and_then(|oid| classes.find(key_column, &Value::Oid(oid))?.pop());
+        Ok(row.zip(classes.place(result_column)).and_then(|(row, column)| classes.rows()[row][column].as_oid()))
     }
 
     /// Implements `pg_get_replica_identity_index`. As in PostgreSQL, it fails with 42809 for an index or a composite

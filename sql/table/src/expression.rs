@@ -138,7 +138,7 @@ impl Expression {
         }
         callable.add_relations(&mut names)?;
         let statement = analysed(sql, names)?;
-        let gives = column.map_or_else(|| result_type(&statement), |column| Ok(column.column_type))?;
+        let output_type = column.map_or_else(|| result_type(&statement), |column| Ok(column.column_type))?;
         statement.recall_functions();
         let (mut expr, mut reads) = (only_value(&statement)?, BTreeMap::new());
         let volatility = match statement.is_volatile() {
@@ -159,7 +159,7 @@ impl Expression {
             scalar: Scalar::new(expr),
             names: Arc::clone(statement.names()),
             reads: reads.into_iter().collect(),
-            result_type: gives,
+            result_type: output_type,
             collator: statement.collation(0).and_then(|collation| collation.collator),
             has_collation_conflict: statement.has_collation_conflict(0),
             body_path: callable.body_path(),

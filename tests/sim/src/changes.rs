@@ -111,14 +111,14 @@ impl RegionChanger {
         while self.world.now() < until {
             let pause = rng.random_range(Duration::ZERO..PAUSE_MAX);
             self.world.sleep(Owner::Harness, pause).await;
-            let led = self.led();
-            if led.is_empty() {
+            let led_regions = self.led();
+            if led_regions.is_empty() {
                 continue;
             }
             match rng.random_range(0..10) {
-                0..4 => self.reshape(&led, &border, &mut next_id, &mut rng).await,
-                4..7 => self.change_peers(&led, &mut next_id, &mut rng).await,
-                _ => self.transfer(&led, &mut rng).await,
+                0..4 => self.reshape(&led_regions, &border, &mut next_id, &mut rng).await,
+                4..7 => self.change_peers(&led_regions, &mut next_id, &mut rng).await,
+                _ => self.transfer(&led_regions, &mut rng).await,
             }
         }
     }
@@ -126,31 +126,31 @@ impl RegionChanger {
     /// Returns all regions except PD's, each with a store that believes it is the leader.
     fn led(&self) -> Vec<LedRegion> {
         let up = (0..self.stores.nodes()).filter_map(|node| self.stores.store(node));
-        let led = up.flat_map(|store| {
+        let led_regions = up.flat_map(|store| {
             let serving = store.statuses().into_iter().filter(|s| s.view.serves && s.view.region.id != PD_REGION);
             let view = |s: ReplicaStatus| (s.view.region.clone(), s.view.peer.id);
             serving.map(view).map(|(region, peer)| LedRegion { store: store.clone(), region, peer }).collect::<Vec<_>>()
         });
-        led.collect()
+        led_regions.collect()
     }
 
     /// Requests a random region split or merge. Does nothing if `border`, the workload's generator, returns no split
     /// keys.
-    async fn reshape(&self, led: &[LedRegion], border: &SplitKeyGenerator, next_id: &mut u64, rng: &mut ChaCha8Rng) {
+    async fn reshape(&self, led_regions: &[LedRegion], border: &SplitKeyGenerator, next_id: &mut u64, rng: &mut ChaCha8Rng) {
         let count = rng.random_range(1..=3);
         let mut keys: Vec<_> = (0..count).filter_map(|_| border(rng)).collect();
         keys.sort_unstable();
         keys.dedup();
         match keys.is_empty() {
             true => {}
-            false if rng.random_bool(0.45) => self.merge(led, next_id, rng).await,
-            false => self.split(led, keys, next_id).await,
+            false if rng.random_bool(0.45) => self.merge(led_regions, next_id, rng).await,
+            false => self.split(led_regions, keys, next_id).await,
         }
     }
 
-    async fn split(&self, led: &[LedRegion], keys: Vec<Bytes>, next_id: &mut u64) {
-        let inside = |led: &&LedRegion, key: &Bytes| led.region.range.contains(key) && led.region.range.start != *key;
-        let Some(led) = keys.first().and_then(|key| led.iter().find(|l| inside(l, key))) else { return };
+    async fn split(&self, led_regions: &[LedRegion], keys: Vec<Bytes>, next_id: &mut u64) {
+        let inside = |led_region: &&LedRegion, key: &Bytes| led_region.region.range.contains(key) && led_region.region.range.start != *key;
+        let Some(led_region) = keys.first().and_then(|key| led_regions.iter().find(|l| inside(l, key))) else { return };
         if self.led().len() >= REGIONS_AT_MOST {
             return;
         }
@@ -158,25 +158,25 @@ impl RegionChanger {
             *next_id += 1;
             *next_id
         };
-        let at = keys.into_iter().filter(|key| inside(&led, key)).map(|start| NewRegion {
+        let at = keys.into_iter().filter(|key| inside(&led_region, key)).map(|start| NewRegion {
             start,
             id: RegionId(id()),
-            peers: led.region.peers.iter().map(|_| PeerId(id())).collect(),
+            peers: led_region.region.peers.iter().map(|_| PeerId(id())).collect(),
         });
-        let (store, target, at) = (led.store.clone(), led.target(), at.collect());
+        let (store, target, at) = (led_region.store.clone(), led_region.target(), at.collect());
         self.note("splits", async move { store.split(&target, at).await.map(drop) }).await;
     }
 
     /// Merges a region into a neighbour. That needs both to have replicas on the same stores; if they do not, moves the
     /// region's replicas instead.
-    async fn merge(&self, led: &[LedRegion], next_id: &mut u64, rng: &mut ChaCha8Rng) {
-        let source = &led[rng.random_range(0..led.len())];
+    async fn merge(&self, led_regions: &[LedRegion], next_id: &mut u64, rng: &mut ChaCha8Rng) {
+        let source = &led_regions[rng.random_range(0..led_regions.len())];
         let (range, merges_right) = (&source.region.range, rng.random_bool(0.5));
         let touches = |other: &&LedRegion| match merges_right {
             true => other.region.range.start == range.end && !range.end.is_empty(),
             false => other.region.range.end == range.start && !range.start.is_empty(),
         };
-        let Some(into) = led.iter().find(touches).map(|l| &l.region) else { return };
+        let Some(into) = led_regions.iter().find(touches).map(|l| &l.region) else { return };
         let (store, target) = (source.store.clone(), source.target());
         let changes = come_together(source, into, next_id);
         if changes.is_empty() {
@@ -186,10 +186,10 @@ impl RegionChanger {
         self.note("memberships", async move { store.change_peers(&target, changes).await.map(drop) }).await;
     }
 
-    async fn change_peers(&self, led: &[LedRegion], next_id: &mut u64, rng: &mut ChaCha8Rng) {
-        let led = &led[rng.random_range(0..led.len())];
-        if let Some(change) = self.spite(led) {
-            let (store, target) = (led.store.clone(), led.target());
+    async fn change_peers(&self, led_regions: &[LedRegion], next_id: &mut u64, rng: &mut ChaCha8Rng) {
+        let led_region = &led_regions[rng.random_range(0..led_regions.len())];
+        if let Some(change) = self.spite(led_region) {
+            let (store, target) = (led_region.store.clone(), led_region.target());
             return self
                 .note("memberships", async move { store.change_peers(&target, vec![change]).await.map(drop) })
                 .await;
@@ -197,8 +197,8 @@ impl RegionChanger {
         let mut changes = Vec::new();
         for node in 0..self.stores.nodes() {
             let store = store_of(node);
-            match (led.region.peer_on(store), rng.random_range(0..6)) {
-                (Some(peer), _) if peer.id == led.peer => {}
+            match (led_region.region.peer_on(store), rng.random_range(0..6)) {
+                (Some(peer), _) if peer.id == led_region.peer => {}
                 (Some(Peer { role: PeerRole::Learner, id, .. }), 0..4) => changes.push(PeerChange::Promote(id)),
                 (Some(Peer { role: PeerRole::Voter, id, .. }), 0) => changes.push(PeerChange::Demote(id)),
                 (Some(peer), 4) => changes.push(PeerChange::Remove(peer.id)),
@@ -210,23 +210,23 @@ impl RegionChanger {
                 _ => {}
             }
         }
-        let (store, target) = (led.store.clone(), led.target());
+        let (store, target) = (led_region.store.clone(), led_region.target());
         self.note("memberships", async move { store.change_peers(&target, changes).await.map(drop) }).await;
     }
 
     /// If a region has three voters and one is down, returns a deliberately unsafe change that demotes a live voter.
     /// That change would cost the region its quorum. Returns `None` for other regions.
-    fn spite(&self, led: &LedRegion) -> Option<PeerChange> {
-        let voters: Vec<_> = led.region.peers.iter().filter(|p| p.role == PeerRole::Voter).collect();
+    fn spite(&self, led_region: &LedRegion) -> Option<PeerChange> {
+        let voters: Vec<_> = led_region.region.peers.iter().filter(|p| p.role == PeerRole::Voter).collect();
         let down = |p: &&&Peer| self.stores.store(node_of(p.store)).is_none();
-        let lives = voters.iter().find(|p| p.id != led.peer && !down(p))?;
+        let lives = voters.iter().find(|p| p.id != led_region.peer && !down(p))?;
         (voters.len() == 3 && voters.iter().any(|p| down(&p))).then_some(PeerChange::Demote(lives.id))
     }
 
-    async fn transfer(&self, led: &[LedRegion], rng: &mut ChaCha8Rng) {
-        let led = &led[rng.random_range(0..led.len())];
-        let to = led.region.peers[rng.random_range(0..led.region.peers.len())].store;
-        let (store, target) = (led.store.clone(), led.target());
+    async fn transfer(&self, led_regions: &[LedRegion], rng: &mut ChaCha8Rng) {
+        let led_region = &led_regions[rng.random_range(0..led_regions.len())];
+        let to = led_region.region.peers[rng.random_range(0..led_region.region.peers.len())].store;
+        let (store, target) = (led_region.store.clone(), led_region.target());
         let old = node_of(store.store());
         let deafness = rng.random_bool(0.5).then(|| rng.random_range(Duration::ZERO..DEAF_WITHIN_MAX));
         if let Some(within) = deafness {

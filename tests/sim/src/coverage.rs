@@ -8,27 +8,27 @@ pub struct Coverage(BTreeMap<&'static str, u64>);
 
 impl Coverage {
     /// Adds `by` to the counter of the event `what`.
-    pub fn add(&mut self, description: &'static str, by: u64) {
-        *self.0.entry(description).or_default() += by;
+    pub fn add(&mut self, event: &'static str, by: u64) {
+        *self.0.entry(event).or_default() += by;
     }
     /// Adds all counters of another run.
     pub fn merge(&mut self, other: &Coverage) {
-        other.0.iter().for_each(|(what, by)| self.add(what, *by));
+        other.0.iter().for_each(|(event, by)| self.add(event, *by));
     }
     /// Returns a counter's value; 0 if it was never incremented.
-    pub fn get(&self, description: &str) -> u64 {
-        self.0.get(description).copied().unwrap_or_default()
+    pub fn get(&self, event: &str) -> u64 {
+        self.0.get(event).copied().unwrap_or_default()
     }
     /// Returns the events in `wanted` that have never happened.
     pub fn missing(&self, required: &[&'static str]) -> Vec<&'static str> {
-        required.iter().copied().filter(|what| self.get(what) == 0).collect()
+        required.iter().copied().filter(|event| self.get(event) == 0).collect()
     }
 }
 
 impl fmt::Display for Coverage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (i, (what, count)) in self.0.iter().enumerate() {
-            write!(f, "{}{what} {count}", if i == 0 { "" } else { ", " })?;
+        for (i, (event, count)) in self.0.iter().enumerate() {
+            write!(f, "{}{event} {count}", if i == 0 { "" } else { ", " })?;
         }
         Ok(())
     }

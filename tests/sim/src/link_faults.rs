@@ -160,7 +160,7 @@ async fn check_progress(world: &World, cluster: &KvCluster, majority: &[NodeInde
             return Err(format!("node {node} of the majority has committed {commits} probes in {MEASUREMENT:?}"));
         }
     }
-    let increase = |what| world.coverage().get(what) - before.get(what);
+    let increase = |event| world.coverage().get(event) - before.get(event);
     match (increase("transfers"), increase("elections")) {
         (0, _) => Err(format!("the workload has committed nothing in {MEASUREMENT:?}")),
         (_, elections) if elections > ELECTIONS_MAX => Err(format!("{elections} elections in {MEASUREMENT:?}")),

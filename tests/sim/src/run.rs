@@ -513,7 +513,7 @@ fn open_sessions<C: Clone + 'static>(
 ) {
     for session in 0..SESSIONS {
         let rng = world.rng(&format!("session {owner:?} {node} {session}"));
-        let seat = SessionEnvironment { world: world.clone(), owner, rng };
-        world.spawn(owner, workload.clone().session(client.clone(), seat));
+        let environment = SessionEnvironment { world: world.clone(), owner, rng };
+        world.spawn(owner, workload.clone().session(client.clone(), environment));
     }
 }

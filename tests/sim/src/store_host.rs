@@ -426,8 +426,8 @@ pub fn leads_beside_heirs(handle: &StoreHandle) -> BTreeSet<(RegionId, Term)> {
         };
         voters.clone().any(level)
     };
-    let led = handle.statuses().into_iter().filter(|status| status.view.role == Role::Leader && has_heir(status));
-    led.map(|status| (status.view.region.id, status.view.term)).collect()
+    let led_regions = handle.statuses().into_iter().filter(|status| status.view.role == Role::Leader && has_heir(status));
+    led_regions.map(|status| (status.view.region.id, status.view.term)).collect()
 }
 
 /// Whether a store leads PD's region.

@@ -37,8 +37,8 @@ impl Transfer {
         let Some(owner) = self.world.owner(self.from) else { return };
         self.world.clone().spawn(owner, async move {
             let outcome = self.carry(&mut snapshot, begin).await;
-            let what = if outcome.is_ok() { "snapshots sent" } else { "snapshot transfers broken" };
-            self.world.count(what, 1);
+            let event = if outcome.is_ok() { "snapshots sent" } else { "snapshot transfers broken" };
+            self.world.count(event, 1);
             snapshot.finish(outcome);
         });
     }

@@ -428,20 +428,20 @@ impl Committer {
         let Phase::Committing { id, run, commit_ts, sent, lost } = &mut self.phase else { return };
         let (id, commit_ts) = (*id, *commit_ts);
         match event {
-            Event::Committed(of) if of == id => self.committed(commit_ts, effects),
-            Event::Split(of, runs) if of == id => {
+            Event::Committed(event_id) if event_id == id => self.committed(commit_ts, effects),
+            Event::Split(event_id, runs) if event_id == id => {
                 let mut runs = runs.into_iter();
                 *run = runs.next().expect("a run is cut into runs");
                 let repeat = RetryState::default();
                 effects.push(Effect::CommitPrimary { id, run: run.clone(), commit_ts, repeat });
                 self.locked.extend(runs);
             }
-            Event::Again(of, least) if of == id => {
+            Event::Again(event_id, least) if event_id == id => {
                 let repeat = RetryState { count: *sent, least };
                 *sent += 1;
                 effects.push(Effect::CommitPrimary { id, run: run.clone(), commit_ts, repeat });
             }
-            Event::Lost(of) if of == id => {
+            Event::Lost(event_id) if event_id == id => {
                 *lost = true;
                 let repeat = RetryState { count: *sent, least: Duration::ZERO };
                 *sent += 1;
@@ -449,12 +449,12 @@ impl Committer {
             }
             // Retry with a later timestamp. This is safe: a delayed copy of the refused request has the same low
             // timestamp, so it is refused too.
-            Event::CommitTsTooLow(of) if of == id => {
+            Event::CommitTsTooLow(event_id) if event_id == id => {
                 self.locked.push(run.clone());
                 self.phase = Phase::Timestamp;
                 effects.push(Effect::TakeTimestamp);
             }
-            Event::Refused(of, error) if of == id => {
+            Event::Refused(event_id, error) if event_id == id => {
                 let settled = matches!(error, Error::Aborted);
                 let (run, lost) = (run.clone(), *lost);
                 self.locked.push(run);

@@ -243,19 +243,19 @@ impl Txn {
         lock: &RowLock,
         snapshot: Option<Timestamp>,
     ) -> Result<Vec<LockedRow>, Error> {
-        let (mut ask, mut own_writes) = (Vec::with_capacity(keys.len()), Vec::with_capacity(keys.len()));
+        let (mut requested_keys, mut own_writes) = (Vec::with_capacity(keys.len()), Vec::with_capacity(keys.len()));
         {
             let state = self.state()?;
             for key in keys {
                 let write = state.newest_write(key);
                 let version = write.as_ref().and_then(|_| state.locks.seen(key, lock.mode));
                 if version.is_none_or(|version| snapshot.is_some_and(|snapshot| version > snapshot)) {
-                    ask.push(key.clone());
+                    requested_keys.push(key.clone());
                 }
                 own_writes.push(write.map(|write| (write, version, state.reinserted.contains_key(key))));
             }
         }
-        let mut rows = self.lock_any_order(keys, ask, lock, snapshot).await?;
+        let mut rows = self.lock_any_order(keys, requested_keys, lock, snapshot).await?;
         if let Some(substitute) = &self.substitute {
             let newer = rows.iter_mut().zip(keys).filter(|(_, key)| substitute.newer_keys().contains(*key));
             newer.for_each(|(row, _)| row.commit_ts = row.commit_ts.max(substitute.ts.next()));

@@ -27,9 +27,9 @@ impl Script {
 
     /// Runs the pending hashing tasks of store `id`, for replica comparison.
     pub(super) fn hash_marked(&mut self, id: u64) {
-        let Some(life) = self.nodes.get(&id).and_then(|n| n.life.as_ref()) else { return };
-        for marked in life.applier.take_marked() {
-            life.handle.keep_verified(marked.hash());
+        let Some(running) = self.nodes.get(&id).and_then(|n| n.life.as_ref()) else { return };
+        for marked in running.applier.take_marked() {
+            running.handle.keep_verified(marked.hash());
         }
     }
 

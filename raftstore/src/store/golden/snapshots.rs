@@ -78,22 +78,22 @@ impl Script {
 
     /// Prints a store's queued snapshot events, and passes them to its `StoreCore`.
     fn hear(&mut self, id: u64) -> Result<(), Box<dyn Error>> {
-        let Some(life) = self.nodes.get(&id).and_then(|n| n.life.as_ref()) else { return Ok(()) };
-        let events = life.handle.take_events();
+        let Some(running) = self.nodes.get(&id).and_then(|n| n.life.as_ref()) else { return Ok(()) };
+        let events = running.handle.take_events();
         for event in &events {
             match event {
-                Event::SnapshotMade(of, Ok(content)) => {
-                    let (region, at) = (of.region.0, content.position.index.0);
+                Event::SnapshotMade(snapshot_id, Ok(content)) => {
+                    let (region, at) = (snapshot_id.region.0, content.position.index.0);
                     writeln!(self.output, "s{id} made a snapshot of r{region} at {at}")?;
                 }
-                Event::SnapshotMade(of, Err(reason)) => {
-                    writeln!(self.output, "s{id} made no snapshot of r{}: {reason}", of.region.0)?;
+                Event::SnapshotMade(snapshot_id, Err(reason)) => {
+                    writeln!(self.output, "s{id} made no snapshot of r{}: {reason}", snapshot_id.region.0)?;
                 }
-                Event::SnapshotSent { id: of, peer, outcome } => {
+                Event::SnapshotSent { id: snapshot_id, peer, outcome } => {
                     let how = outcome
                         .as_ref()
                         .map_or_else(|reason| format!("did not arrive: {reason}"), |()| "arrived".into());
-                    writeln!(self.output, "s{id} hears that its snapshot of r{} for p{} {how}", of.region.0, peer.0)?;
+                    writeln!(self.output, "s{id} hears that its snapshot of r{} for p{} {how}", snapshot_id.region.0, peer.0)?;
                 }
                 Event::SnapshotArrived(arrived) => {
                     writeln!(self.output, "s{id} has the files of a snapshot of r{}", arrived.message.region_id)?;

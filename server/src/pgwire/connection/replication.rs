@@ -15,12 +15,12 @@ use crate::pgwire::{listener::Phase, wire::DuplexEvent};
 
 /// Fails with 08P01 for the type of a message that a replication connection does not take.
 pub(super) fn check_message(kind: u8) -> Result<(), SqlError> {
-    let what = match kind {
+    let feature = match kind {
         b'P' | b'B' | b'D' | b'E' | b'C' => "extended query protocol",
         b'F' => "fastpath function calls",
         _ => return Ok(()),
     };
-    Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, format!("{what} not supported in a replication connection")))
+    Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, format!("{feature} not supported in a replication connection")))
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {

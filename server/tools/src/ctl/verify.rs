@@ -63,14 +63,14 @@ fn row(id: u64, answer: &VerifyRegionResponse) -> Vec<Value> {
     let Region { epoch, .. } = answer.region.clone().unwrap_or_default();
     let epoch = epoch.unwrap_or_default();
     let outcome = answer.outcome().as_str_name().trim_start_matches("VERIFY_OUTCOME_").to_lowercase();
-    let (heard, silent): (Vec<_>, Vec<_>) = answer.replicas.iter().partition(|r| r.answered);
+    let (answered, silent): (Vec<_>, Vec<_>) = answer.replicas.iter().partition(|r| r.answered);
     vec![
         json!(id),
         json!(outcome),
         json!(format!("{}/{}", epoch.conf_ver, epoch.version)),
         json!(answer.index),
-        json!(heard.iter().map(|r| r.records).max()),
-        json!(heard.iter().map(|r| format!("s{}", r.store_id)).collect::<Vec<_>>()),
+        json!(answered.iter().map(|r| r.records).max()),
+        json!(answered.iter().map(|r| format!("s{}", r.store_id)).collect::<Vec<_>>()),
         json!(silent.iter().map(|r| format!("s{}: {}", r.store_id, r.trouble)).collect::<Vec<_>>()),
         json!(answer.differences.iter().flat_map(difference).collect::<Vec<_>>()),
     ]

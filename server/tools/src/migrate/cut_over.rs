@@ -73,11 +73,11 @@ pub(super) async fn run(
     refresh_materialized_views(source, target).await?;
     let (mut rows, mut differences) = (0, Vec::new());
     for table in published.into_iter().chain(others.iter().copied()) {
-        let (theirs, ours) = comparison::checksums(source, target, table).await?;
-        rows += theirs.rows;
-        if theirs != ours {
+        let (source_sum, target_sum) = comparison::checksums(source, target, table).await?;
+        rows += source_sum.rows;
+        if source_sum != target_sum {
             differences
-                .push(format!("{}: {} rows at the source, {} in the cluster", table.name, theirs.rows, ours.rows));
+                .push(format!("{}: {} rows at the source, {} in the cluster", table.name, source_sum.rows, target_sum.rows));
         }
     }
     for (table, copy) in others.into_iter().zip(copies) {
@@ -106,8 +106,8 @@ pub(super) async fn run(
 /// Returns whether the tables and large objects of both sides are equal, and if so copies the sequences again.
 pub(super) async fn verify_again(source: &Source, target: &Target) -> anyhow::Result<bool> {
     for table in tables::to_move(source, target, true).await? {
-        let (theirs, ours) = comparison::checksums(source, target, &table).await?;
-        if theirs != ours {
+        let (source_sum, target_sum) = comparison::checksums(source, target, &table).await?;
+        if source_sum != target_sum {
             return Ok(false);
         }
     }

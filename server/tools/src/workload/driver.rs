@@ -142,7 +142,7 @@ impl Driver {
         notes: &HistoryRecorder,
     ) -> anyhow::Result<()> {
         let until = self.now() + Duration::from_secs(pace.seconds);
-        let sessions = (0..pace.sessions).map(|seat| self.session(load, level, pace, seat, until, notes));
+        let sessions = (0..pace.sessions).map(|session_number| self.session(load, level, pace, session_number, until, notes));
         let numbers = join_all(sessions).await;
         if notes.tally().committed == 0 {
             bail!("no transaction was committed: there is nothing to check");
@@ -159,13 +159,13 @@ impl Driver {
         load: &dyn Load,
         level: Level,
         pace: &LoadOptions,
-        seat: u64,
+        session_number: u64,
         until: Duration,
         notes: &HistoryRecorder,
     ) -> u64 {
-        let mut chance = ChaCha8Rng::seed_from_u64(pace.seed.wrapping_mul(SEATS_APART).wrapping_add(seat));
-        let mut number = seat;
-        let mut server = seat as usize % self.servers.len();
+        let mut chance = ChaCha8Rng::seed_from_u64(pace.seed.wrapping_mul(SEATS_APART).wrapping_add(session_number));
+        let mut number = session_number;
+        let mut server = session_number as usize % self.servers.len();
         let mut session: Option<Session> = None;
         while self.now() < until {
             let Some(open) = &session else {

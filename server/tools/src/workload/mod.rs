@@ -227,10 +227,10 @@ fn check_file(options: &CheckOptions) -> anyhow::Result<()> {
     let text = fs::read_to_string(file).with_context(|| format!("reading {}", file.display()))?;
     let history = History::parse(&text).with_context(|| file.display().to_string())?;
     if let Some(name) = names.first() {
-        let named = name.to_str().and_then(|name| WorkloadName::from_str(name, false).ok());
-        let named = named.with_context(|| format!("{} is no workload", name.display()))?;
+        let workload_name = name.to_str().and_then(|name| WorkloadName::from_str(name, false).ok());
+        let workload_name = workload_name.with_context(|| format!("{} is no workload", name.display()))?;
         let is = history.header.workload;
-        ensure!(named.workload() == is, "{} is a history of {is:?}", file.display());
+        ensure!(workload_name.workload() == is, "{} is a history of {is:?}", file.display());
     }
     let promise = options.level.map_or_else(|| usual_promise(history.header.level), Guarantee::plain);
     report_verdict(&history::check(&history, promise)?)

@@ -55,7 +55,7 @@ impl fmt::Display for OutcomeCounts {
             self.unknown,
             seconds(self.pause_ns)
         )?;
-        self.errors.iter().try_for_each(|(what, count)| write!(f, "\n  {count} × {what}"))
+        self.errors.iter().try_for_each(|(message, count)| write!(f, "\n  {count} × {message}"))
     }
 }
 

@@ -320,10 +320,10 @@ pub fn for_operator_classes(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<
 pub fn for_change(statement: &pg::ParsedStatement, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
     let (text, mut requested_objects) = (statement.text(), RequestedObjects::defining(statement.text(), snapshot));
     let words = words(text);
-    let named = snapshot.candidates_in(&words).into_iter().filter_map(|id| snapshot.object(id));
-    let named = named.filter(|object| object.kind != ObjectKind::Schema && names_object(text, &words, object));
-    let named = named.filter(|object| snapshot.searched().begins_with_temporary || !needs_schema(&words, object));
-    let changed = with_users(named.map(|object| object.id), snapshot);
+    let named_objects = snapshot.candidates_in(&words).into_iter().filter_map(|id| snapshot.object(id));
+    let named_objects = named_objects.filter(|object| object.kind != ObjectKind::Schema && names_object(text, &words, object));
+    let named_objects = named_objects.filter(|object| snapshot.searched().begins_with_temporary || !needs_schema(&words, object));
+    let changed = with_users(named_objects.map(|object| object.id), snapshot);
     changed.iter().for_each(|id| requested_objects.by_id(*id));
     requested_objects.unnamed();
     requested_objects.sequences.extend(changed.iter().filter(|id| snapshot.sequence(**id).is_some()));
@@ -541,8 +541,8 @@ impl<'a> RequestedObjects<'a> {
             || snapshot.searched().schemas().any(|candidate| candidate == INFORMATION_SCHEMA);
         for word in &words {
             let system = [(PG_CATALOG, word.starts_with("pg_")), (INFORMATION_SCHEMA, standard)];
-            let named = system.iter().filter(|(_, may_be)| *may_be && !pg::relations::is_known(word));
-            self.system.extend(named.map(|(schema, _)| (*schema, word.clone())));
+            let named_relations = system.iter().filter(|(_, may_be)| *may_be && !pg::relations::is_known(word));
+            self.system.extend(named_relations.map(|(schema, _)| (*schema, word.clone())));
         }
         // The statement of a PL/pgSQL EXECUTE is unknown until run time, so it may use any table.
         if self.runs
@@ -727,14 +727,14 @@ impl AnalyzerCatalogBuilder<'_> {
         }
         // First add the functions that the table's expressions call, and the types that they cast to.
         let texts: Vec<&str> = table.expressions().collect();
-        let named = table.family.callable.named();
+        let routine_ids = table.family.callable.named();
         let called = self.requested.objects.values().filter(|object| {
             let is_type = object.kind == ObjectKind::Type && !object.tables.contains(&table.id);
-            named.contains(&object.id) || (is_type && texts.iter().any(|text| text.contains(&quoted(&object.name))))
+            routine_ids.contains(&object.id) || (is_type && texts.iter().any(|text| text.contains(&quoted(&object.name))))
         });
         called.into_iter().try_for_each(|function| self.object(function))?;
         let requested = self.requested;
-        named.iter().filter_map(|id| requested.tables.get(id)).try_for_each(|other| self.table(other))?;
+        routine_ids.iter().filter_map(|id| requested.tables.get(id)).try_for_each(|other| self.table(other))?;
         let parents = table.family.parents.iter().filter_map(|id| self.requested.tables.get(id));
         let parents: Vec<&Table> = parents.copied().filter(|_| !self.requested.is_detached(table)).collect();
         parents.iter().try_for_each(|parent| self.table(parent))?;
@@ -847,10 +847,10 @@ fn link(names: &mut AnalyzerCatalog, table: &TableDescriptor, parents: &[&Table]
 
 /// Returns the table's unique indexes. `visible` has the positions of the columns that the analyser knows.
 fn unique_keys(table: &TableDescriptor, visible: &[usize]) -> Vec<UniqueKey> {
-    let of =
+    let visible_positions =
         |at: &[usize]| at.iter().map(|at| visible.iter().position(|candidate| candidate == at)).collect::<Option<_>>();
     let key = table.primary_key.as_ref().filter(|_| table.is_valid_index(PRIMARY_INDEX)).and_then(|name| {
-        let columns = of(&table.key)?;
+        let columns = visible_positions(&table.key)?;
         Some(UniqueKey {
             oid: oids::primary_index(table),
             name: name.clone(),
@@ -866,7 +866,7 @@ fn unique_keys(table: &TableDescriptor, visible: &[usize]) -> Vec<UniqueKey> {
         Some(UniqueKey {
             oid: oids::of(index.id),
             name: index.name.clone(),
-            columns: of(&at)?,
+            columns: visible_positions(&at)?,
             constraint: index.constraint,
             primary: index.primary,
             deferrable: index.is_deferrable(),

@@ -42,14 +42,14 @@ pub struct DropClosure<'a> {
 impl<'a> DropClosure<'a> {
     /// Finds everything that dropping the objects `named` would remove. Fails with 2BP01 if one of them is part of
     /// another object and cannot be dropped alone, such as a constraint's index.
-    pub fn of(catalog: &'a CatalogSnapshot, named: &[Address]) -> SqlResult<Self> {
+    pub fn of(catalog: &'a CatalogSnapshot, targets: &[Address]) -> SqlResult<Self> {
         let mut closure = DropClosure {
             graph: Graph::new(catalog),
-            named: named.to_vec(),
+            named: targets.to_vec(),
             reached: BTreeMap::new(),
             order: Vec::new(),
         };
-        for address in named {
+        for address in targets {
             closure.visit(*address, DependencyFlags { is_silent: true, ..DependencyFlags::default() }, None)?;
         }
         for (address, _) in closure.order.clone() {
@@ -98,7 +98,7 @@ impl<'a> DropClosure<'a> {
                 self.visit(owner, DependencyFlags { is_normal: true, ..DependencyFlags::default() }, cause)?;
                 return self.visit(address, how, cause);
             }
-            Some(owner) if self.named.iter().any(|named| named.covers(owner)) => return Ok(()),
+            Some(owner) if self.named.iter().any(|target| target.covers(owner)) => return Ok(()),
             Some(owner) => {
                 let above =
                     self.graph.dependencies(address).into_iter().find(|row| row.kind == DependencyKind::PartitionPri);
@@ -165,7 +165,7 @@ impl<'a> DropClosure<'a> {
                 let message = format!("drop cascades to {} other objects", listed.len());
                 return Ok(Some(notice(message).with_detail(lines.join("\n"))));
             }
-            (.., [named]) => format!("cannot drop {} because other objects depend on it", described(*named)),
+            (.., [target]) => format!("cannot drop {} because other objects depend on it", described(*target)),
             _ => "cannot drop desired object(s) because other objects depend on them".to_owned(),
         };
         Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, refusal)

@@ -160,12 +160,12 @@ fn referenced_addresses(
         // The SQL analyser reports the use of an operator as a dependency on the operator's function. Map it back to
         // the operator.
         (PG_PROC, _, Some(function)) if user.kind != ObjectKind::Operator => {
-            let named = pg::aliases::ids(&user.statements.join("\n"));
-            let operators = named.iter().flat_map(|id| names.addresses(*id));
+            let referenced_ids = pg::aliases::ids(&user.statements.join("\n"));
+            let operators = referenced_ids.iter().flat_map(|id| names.addresses(*id));
             let operators = Vec::from_iter(
                 operators.filter(|operator| names.operator_function(operator.oid) == Some(referenced.oid)),
             );
-            let is_called = operators.is_empty() || named.contains(&function.id);
+            let is_called = operators.is_empty() || referenced_ids.contains(&function.id);
             is_called.then_some(referenced).into_iter().chain(operators).collect()
         }
         _ => Vec::from_iter(is_droppable(catalog, referenced).then_some(referenced)),

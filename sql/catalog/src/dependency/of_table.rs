@@ -124,8 +124,8 @@ impl DependencyCollector<'_> {
         }
         texts().for_each(|text| self.named_in(address, TextKind::Expression, text));
         let classes = index.keys.iter().zip(&clauses.keys).filter_map(|(key, clauses)| {
-            let (type_oid, named) = (key.column_type.pg_type.oid(), clauses.class.as_ref());
-            let found = self.catalog.class_of_stored_key(index.method(), type_oid, named).ok()?;
+            let (type_oid, explicit_class) = (key.column_type.pg_type.oid(), clauses.class.as_ref());
+            let found = self.catalog.class_of_stored_key(index.method(), type_oid, explicit_class).ok()?;
             self.catalog.oid_of_class(found.class).filter(|_| found.schema.is_some())
         });
         self.rows.add(address, Normal, classes.map(|oid| Address::new(PG_OPCLASS, oid)));
@@ -171,7 +171,7 @@ impl DependencyCollector<'_> {
         }
         match analyzer_catalog::of_table(table, catalog).and_then(|names| Ok(names.references(table.id, (kind, text))?))
         {
-            Ok(named) => self.rows.add(part, Normal, named.into_iter().filter(|named| is_droppable(catalog, *named))),
+            Ok(addresses) => self.rows.add(part, Normal, addresses.into_iter().filter(|address| is_droppable(catalog, *address))),
             Err(error) => tracing::error!(table = table.name, %error, "the dependencies of an expression are unknown"),
         }
     }

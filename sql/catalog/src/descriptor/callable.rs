@@ -55,10 +55,10 @@ impl ReferencedRoutines {
     /// Returns true if the expression `text` can be evaluated only within a client session. That is so if it calls a
     /// user-written function, or a built-in function that depends on the session.
     pub fn needs_session(&self, text: &str) -> bool {
-        let named = aliases::ids(text);
+        let referenced_ids = aliases::ids(text);
         self.objects
             .iter()
-            .any(|object| object.extension.is_none() && !object.kind.is_text_search() && named.contains(&object.id))
+            .any(|object| object.extension.is_none() && !object.kind.is_text_search() && referenced_ids.contains(&object.id))
             || pg::binding::needs_session(text)
     }
 
@@ -76,8 +76,8 @@ impl ReferencedRoutines {
     /// Returns the search path for the names inside the bodies of these functions. It is based on the path at CREATE
     /// FUNCTION time, so that an expression index gets the same values from every session.
     pub fn body_path(&self) -> Vec<String> {
-        let named = self.objects.iter().filter(|object| self.named.contains(&object.id));
-        let schemas = named.flat_map(|object| object.path.iter().chain([&object.schema])).cloned();
+        let named_objects = self.objects.iter().filter(|object| self.named.contains(&object.id));
+        let schemas = named_objects.flat_map(|object| object.path.iter().chain([&object.schema])).cloned();
         schemas.chain([PUBLIC_SCHEMA.to_owned()]).collect()
     }
 

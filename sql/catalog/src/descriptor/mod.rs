@@ -314,10 +314,10 @@ impl ExpressionIndex {
 
     /// Returns the CREATE INDEX statement with the current names, since the stored definition may predate a rename.
     pub fn statement(&self, table: &TableDescriptor) -> String {
-        let what = self.definition.split_once(" USING ").map_or("btree ()", |(_, what)| what);
+        let method_and_keys = self.definition.split_once(" USING ").map_or("btree ()", |(_, method_and_keys)| method_and_keys);
         let (schema, relation, name) = (quoted(&table.schema), quoted(&table.name), quoted(&self.name));
         let unique = if self.unique { "UNIQUE " } else { "" };
-        format!("CREATE {unique}INDEX {name} ON {schema}.{relation} USING {what}")
+        format!("CREATE {unique}INDEX {name} ON {schema}.{relation} USING {method_and_keys}")
     }
 }
 

@@ -191,18 +191,18 @@ impl Acl {
 
     /// Applies a REVOKE. Revoking a grant option also revokes the privileges granted through it, which fails with 2BP01
     /// without `cascade`.
-    pub fn revoke(&mut self, gone: AclItem, cascade: bool, grantors: &Grantors<'_>) -> SqlResult<()> {
-        let mut next = vec![gone];
-        while let Some(gone) = next.pop() {
-            let Some(at) = self.position_of(&gone) else { continue };
+    pub fn revoke(&mut self, revoked: AclItem, cascade: bool, grantors: &Grantors<'_>) -> SqlResult<()> {
+        let mut next = vec![revoked];
+        while let Some(revoked) = next.pop() {
+            let Some(at) = self.position_of(&revoked) else { continue };
             let item = &mut self.items[at];
-            let lost = item.options & (gone.options | gone.privileges);
-            item.privileges &= !gone.privileges;
+            let lost = item.options & (revoked.options | revoked.privileges);
+            item.privileges &= !revoked.privileges;
             item.options &= !lost;
             self.items.retain(|item| item.privileges != 0);
-            let lost = lost & !self.held(&(grantors.inherited)(gone.grantee), grantors.owner).options;
+            let lost = lost & !self.held(&(grantors.inherited)(revoked.grantee), grantors.owner).options;
             let dependent =
-                self.items.iter().filter(|item| item.grantor == gone.grantee && item.privileges & lost != 0);
+                self.items.iter().filter(|item| item.grantor == revoked.grantee && item.privileges & lost != 0);
             next.extend(dependent.map(|item| AclItem { privileges: lost, options: lost, ..*item }));
             if !cascade && !next.is_empty() {
                 return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, "dependent privileges exist")

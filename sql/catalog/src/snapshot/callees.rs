@@ -10,7 +10,7 @@ use crate::{CatalogSnapshot, ReferencedRoutines, Sequence, TableDescriptor, obje
 impl ReferencedRoutines {
     /// Collects the functions, operators and relations that the stored SQL expressions `texts` reference.
     pub fn of<'a>(texts: impl Iterator<Item = &'a str>, catalog: &CatalogSnapshot) -> Self {
-        let named = BTreeSet::from_iter(texts.flat_map(aliases::ids));
+        let referenced_ids = BTreeSet::from_iter(texts.flat_map(aliases::ids));
         let relation = |id: &u32| match catalog.object(*id).filter(|view| view.kind == ObjectKind::View) {
             Some(view) => Some((oids::oid_of_relation(*id), view.schema.clone(), view.name.clone())),
             None => catalog.by_id(*id).map(|table| (oids::oid_of(*id), table.schema.clone(), table.name.clone())),
@@ -19,10 +19,10 @@ impl ReferencedRoutines {
             database: catalog.searched().database,
             default_collation: catalog.default_collation(),
             collations: catalog.of_kind(ObjectKind::Collation).cloned().collect(),
-            objects: with_callees(named.iter().filter_map(|id| catalog.object(*id)), catalog),
-            sequences: named.iter().filter_map(|id| catalog.sequence(*id)).cloned().collect(),
-            relations: named.iter().filter_map(relation).collect(),
-            named,
+            objects: with_callees(referenced_ids.iter().filter_map(|id| catalog.object(*id)), catalog),
+            sequences: referenced_ids.iter().filter_map(|id| catalog.sequence(*id)).cloned().collect(),
+            relations: referenced_ids.iter().filter_map(relation).collect(),
+            named: referenced_ids,
             has_session_expression: false,
         }
     }

@@ -40,8 +40,8 @@ impl DirectoryKey {
     pub(crate) fn of_table(table: &TableDescriptor) -> impl Iterator<Item = Self> {
         let names = table.relation_names().chain(table.foreign_keys.iter().map(|key| &key.name));
         let names = names.map(String::as_str).chain(table.partition_constraints().map(|(.., name)| name));
-        let named = table.family.callable.named().iter().map(|id| DirectoryKey::MadeOf(*id));
-        names.map(Self::name).chain(table.member_ids().map(DirectoryKey::Member)).chain(named)
+        let routine_keys = table.family.callable.named().iter().map(|id| DirectoryKey::MadeOf(*id));
+        names.map(Self::name).chain(table.member_ids().map(DirectoryKey::Member)).chain(routine_keys)
     }
 
     pub(crate) fn of_object(object: &ObjectDescriptor) -> impl Iterator<Item = Self> {

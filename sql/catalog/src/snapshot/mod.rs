@@ -407,8 +407,8 @@ impl CatalogSnapshot {
         if let Some(found) = self.schema_of_relation(schema, name).and_then(inside) {
             return Ok(found);
         }
-        let taken = |schema: &str| self.has_relation(schema, name);
-        if schema.map_or_else(|| self.searched.schemas().any(taken), taken) {
+        let is_taken = |schema: &str| self.has_relation(schema, name);
+        if schema.map_or_else(|| self.searched.schemas().any(is_taken), is_taken) {
             return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a sequence")));
         }
         Err(SqlError::undefined_table(&schema.map_or_else(|| name.to_owned(), |schema| format!("{schema}.{name}"))))
@@ -628,7 +628,7 @@ impl CatalogSnapshot {
         let table = self.by_id.remove(&id)?;
         self.directory.remove(id, DirectoryKey::of_table(&table));
         // Another table may have taken the name in the same transaction.
-        if self.table(&table.schema, &table.name).is_some_and(|named| named.id == id) {
+        if self.table(&table.schema, &table.name).is_some_and(|same_name| same_name.id == id) {
             self.tables.remove(&Arc::new((table.schema.clone(), table.name.clone())));
         }
         Some(table)

@@ -188,10 +188,10 @@ async fn delete_notes(txn: &Txn, batch: &[Garbage]) -> SqlResult<()> {
 
 /// Deletes the dropped tables and indexes whose deletion the dead SQL nodes in `gone` did not finish. If a table or
 /// index is in the catalog after all, its pending deletion is cancelled instead.
-pub async fn take_over(client: &Client, gone: &BTreeSet<u64>) -> SqlResult<()> {
+pub async fn take_over(client: &Client, dead_gateways: &BTreeSet<u64>) -> SqlResult<()> {
     let seen = client.begin().await?;
     let catalog = load(&seen).await?;
-    for note in notes(&seen).await?.into_iter().filter(|note| gone.contains(&note.owner)) {
+    for note in notes(&seen).await?.into_iter().filter(|note| dead_gateways.contains(&note.owner)) {
         let txn = client.begin().await?;
         let key = note.garbage.note();
         // Lock the record of this pending deletion, and skip it if another SQL node is already deleting the data.
@@ -201,11 +201,11 @@ pub async fn take_over(client: &Client, gone: &BTreeSet<u64>) -> SqlResult<()> {
             absent: false,
             label: Bytes::from_static(b"garbage is collected"),
         };
-        let stands = txn.lock_rows(std::slice::from_ref(&key), &lock).await?.iter().any(|row| row.value.is_some());
-        if stands && note.garbage.is_published(&catalog) {
+        let exists = txn.lock_rows(std::slice::from_ref(&key), &lock).await?.iter().any(|row| row.value.is_some());
+        if exists && note.garbage.is_published(&catalog) {
             txn.delete(key)?;
             commit(&txn).await?;
-        } else if stands {
+        } else if exists {
             tracing::info!(garbage = ?note.garbage, owner = note.owner, "garbage of a gateway that is gone is deleted");
             let job = delete_keys(client, &[note.garbage]).await;
             job.end(delete_notes(&txn, &[note.garbage]).await)?;

@@ -56,8 +56,8 @@ impl Barriers {
 
     /// Removes the locks that the holders in `gone` had on `table` from this node's local copy. Call it for holders
     /// that [`Barriers::on`] returned, but that the table's stored lock record no longer lists.
-    pub fn lower(&self, table: u32, gone: &[Holder]) {
-        for holder in gone {
+    pub fn lower(&self, table: u32, departed: &[Holder]) {
+        for holder in departed {
             self.set(table, Holder { modes: Modes::default(), ..*holder });
         }
     }

@@ -85,11 +85,11 @@ impl Binder<'_> {
             }
             Relation { values: Some(rows), .. } => self.values(relation, rows),
             Relation { function: Some(function), .. } => self.series(function),
-            Relation { cte: None, tablesample: None, .. } if let Some(named) = self.block.tables.get(&relation.oid) => {
-                if relation.only || named.members.is_empty() {
-                    self.table(named, &named.table)
+            Relation { cte: None, tablesample: None, .. } if let Some(columnar_table) = self.block.tables.get(&relation.oid) => {
+                if relation.only || columnar_table.members.is_empty() {
+                    self.table(columnar_table, &columnar_table.table)
                 } else {
-                    self.members(named)
+                    self.members(columnar_table)
                 }
             }
             _ => Err(refused("such a relation")),
@@ -97,11 +97,11 @@ impl Binder<'_> {
     }
 
     /// Builds a UNION ALL over the scans of a table's partitions, or of a table and its inheritance children.
-    fn members(&mut self, named: &ColumnarTable) -> SqlResult<BoundFromItem> {
+    fn members(&mut self, columnar_table: &ColumnarTable) -> SqlResult<BoundFromItem> {
         let mut all: Option<BoundFromItem> = None;
-        for oid in &named.members {
+        for oid in &columnar_table.members {
             let member = self.block.tables.get(oid).ok_or_else(|| refused("such a table"))?;
-            let (plan, columns) = self.table(member, &named.table)?;
+            let (plan, columns) = self.table(member, &columnar_table.table)?;
             all = Some(match all {
                 None => self.projected(plan, columns)?,
                 Some((first, names)) => {
@@ -123,7 +123,7 @@ impl Binder<'_> {
 
     /// Builds a scan of the table `stored`. `named` is the table in the FROM clause: `stored` itself, or an ancestor of
     /// it by partitioning or inheritance. Returns the scan with the visible columns of `named`.
-    fn table(&mut self, stored: &ColumnarTable, named: &Table) -> SqlResult<BoundFromItem> {
+    fn table(&mut self, stored: &ColumnarTable, named_table: &Table) -> SqlResult<BoundFromItem> {
         let names = Vec::from_iter(stored.table.columns.iter().map(|column| self.name(stem(&column.name))));
         let provider = RegionTable::new(Arc::clone(&stored.table), &names, stored.statistics.clone());
         // If DataFusion knows the primary key, it can turn a scalar subquery with equalities on the whole key into a
@@ -137,7 +137,7 @@ impl Binder<'_> {
                 form: column.column_type,
             })
         };
-        Ok((plan, named.visible().map(read).collect::<Option<_>>().ok_or_else(|| refused("such a table"))?))
+        Ok((plan, named_table.visible().map(read).collect::<Option<_>>().ok_or_else(|| refused("such a table"))?))
     }
 
     fn values(&mut self, relation: &Relation, rows: &[Vec<Expr>]) -> SqlResult<BoundFromItem> {

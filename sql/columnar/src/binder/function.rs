@@ -78,12 +78,12 @@ pub(super) fn call(name: &str, kernel: Kernel, arguments: Vec<ArrowEncoding>, fo
     let signature =
         if arguments.is_empty() { Signature::nullary(volatility) } else { Signature::any(arguments.len(), volatility) };
     let (exprs, forms) = arguments.into_iter().map(|argument| (argument.expr, argument.form)).unzip();
-    let gives = match kernel {
+    let result_field = match kernel {
         Kernel::Key | Kernel::NullSafe => Arc::new(Field::new("", DataType::Binary, true)),
         Kernel::WideDecimal => Arc::new(Field::new("", wide_sum::DECIMAL, true)),
         _ => field("", form),
     };
-    ScalarUDF::new_from_impl(PgFunction { name: name.to_owned(), kernel, forms, form, result_field: gives, signature })
+    ScalarUDF::new_from_impl(PgFunction { name: name.to_owned(), kernel, forms, form, result_field, signature })
         .call(exprs)
 }
 

@@ -163,19 +163,19 @@ impl Binder<'_> {
         plan: LogicalPlanBuilder,
         exprs: Vec<ArrowEncoding>,
     ) -> SqlResult<(LogicalPlanBuilder, Vec<ArrowEncoding>)> {
-        let mut named = Vec::with_capacity(exprs.len());
+        let mut aliased = Vec::with_capacity(exprs.len());
         let mut columns = Vec::with_capacity(exprs.len());
         for encoded in exprs {
             let name = self.name_for(&encoded.expr);
             columns.push(ArrowEncoding { expr: column(&name), form: encoded.form });
-            named.push(encoded.expr.alias(name));
+            aliased.push(encoded.expr.alias(name));
         }
         // A projection without columns would lose its rows, so add a dummy column.
-        if named.is_empty() {
+        if aliased.is_empty() {
             let name = self.name("row");
-            named.push(datafusion::logical_expr::lit(true).alias(name));
+            aliased.push(datafusion::logical_expr::lit(true).alias(name));
         }
-        Ok((plan.project(named).map_err(from_datafusion)?, columns))
+        Ok((plan.project(aliased).map_err(from_datafusion)?, columns))
     }
 
     fn query(&mut self, query: &Query) -> SqlResult<BoundQuery> {

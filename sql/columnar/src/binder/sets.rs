@@ -71,9 +71,9 @@ impl Binder<'_> {
         let names = [names, vec![self.name("side")]].concat();
         let forms: Vec<_> = lefts.iter().map(|encoded| encoded.form).collect();
         let side = |plan, columns: Vec<ArrowEncoding>, right: bool| {
-            let named = columns.into_iter().chain([from(right)]).zip(&names);
+            let aliased = columns.into_iter().chain([from(right)]).zip(&names);
             LogicalPlanBuilder::from(plan)
-                .project(named.map(|(encoded, name)| encoded.expr.alias(name)))
+                .project(aliased.map(|(encoded, name)| encoded.expr.alias(name)))
                 .map_err(from_datafusion)
         };
         let (left, right) = (side(left.plan, lefts, false)?, side(right.plan, rights, true)?);

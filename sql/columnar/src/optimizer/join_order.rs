@@ -122,10 +122,10 @@ impl JoinGraph {
     /// Returns the two operands of an equality as a join key: first the one that reads `left`, then the one that reads
     /// `right`. Returns `None` if the equality does not compare the two inputs.
     fn key((one, other): &(Expr, Expr), left: &LogicalPlan, right: &LogicalPlan) -> Option<(Expr, Expr)> {
-        let fits = |(ours, theirs): &(&Expr, &Expr)| {
-            reads_only(ours, &[left.schema()]) && reads_only(theirs, &[right.schema()])
+        let fits = |(left_key, right_key): &(&Expr, &Expr)| {
+            reads_only(left_key, &[left.schema()]) && reads_only(right_key, &[right.schema()])
         };
-        [(one, other), (other, one)].into_iter().find(fits).map(|(ours, theirs)| (ours.clone(), theirs.clone()))
+        [(one, other), (other, one)].into_iter().find(fits).map(|(left_key, right_key)| (left_key.clone(), right_key.clone()))
     }
 
     fn keys(&self, left: &LogicalPlan, right: &LogicalPlan) -> Vec<(Expr, Expr)> {

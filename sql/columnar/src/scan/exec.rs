@@ -384,8 +384,8 @@ async fn cut_at_regions(client: &kv::Client, ranges: Vec<KeyRange>) -> Result<Ve
 
 /// Divides `ranges` into `of` consecutive groups, and returns group number `at`, which one scan partition reads.
 /// Adjacent ranges are merged, because ending a range inside a cached column block forces a copy of that block's rows.
-fn own_share(ranges: &[KeyRange], at: usize, of: usize) -> Vec<KeyRange> {
-    let border = |at: usize| ranges.len() * at / of;
+fn own_share(ranges: &[KeyRange], at: usize, partition_count: usize) -> Vec<KeyRange> {
+    let border = |at: usize| ranges.len() * at / partition_count;
     let touching = ranges[border(at)..border(at + 1)].chunk_by(|a, b| a.end == b.start);
     touching.map(|parts| KeyRange::new(parts[0].start.clone(), parts[parts.len() - 1].end.clone())).collect()
 }

@@ -140,11 +140,11 @@ mod tests {
 
     #[test]
     fn a_column_has_the_interval_of_its_values() {
-        let of = |values: ArrayRef| of_column(3, &values).map(|found| (found.least, found.greatest));
-        assert_eq!(of(Arc::new(Int32Array::from(vec![Some(4), None, Some(-2)]))), Some((-2, 4)));
-        assert_eq!(of(Arc::new(Decimal128Array::from(vec![1 << 70, 1 << 80]))), Some((i64::MAX, i64::MAX)));
-        assert_eq!(of(Arc::new(Int32Array::new_null(2))), None);
-        assert_eq!(of(Arc::new(Float64Array::from(vec![1.0]))), None);
+        let bounds_of = |values: ArrayRef| of_column(3, &values).map(|found| (found.least, found.greatest));
+        assert_eq!(bounds_of(Arc::new(Int32Array::from(vec![Some(4), None, Some(-2)]))), Some((-2, 4)));
+        assert_eq!(bounds_of(Arc::new(Decimal128Array::from(vec![1 << 70, 1 << 80]))), Some((i64::MAX, i64::MAX)));
+        assert_eq!(bounds_of(Arc::new(Int32Array::new_null(2))), None);
+        assert_eq!(bounds_of(Arc::new(Float64Array::from(vec![1.0]))), None);
     }
 
     #[test]

@@ -54,12 +54,12 @@ impl RegionTable {
     /// Creates a DataFusion table provider for all columns of `table`, including hidden ones. The columns are renamed
     /// to `names` here, because an extra projection for that would slow down planning.
     pub fn new(table: Table, names: &[String], statistics: Option<Arc<TableStatistics>>) -> Self {
-        let mut named = Arc::clone(&table);
+        let mut renamed_table = Arc::clone(&table);
         for (at, name) in names.iter().enumerate().filter(|(at, name)| table.columns[*at].name != **name) {
-            Arc::make_mut(&mut named).columns[at].name.clone_from(name);
+            Arc::make_mut(&mut renamed_table).columns[at].name.clone_from(name);
         }
-        let schema = Arc::new(schema_of(&named, &Vec::from_iter(0..table.columns.len())));
-        RegionTable { table, named, schema, constraints: Constraints::default(), statistics }
+        let schema = Arc::new(schema_of(&renamed_table, &Vec::from_iter(0..table.columns.len())));
+        RegionTable { table, named: renamed_table, schema, constraints: Constraints::default(), statistics }
     }
     /// Declares the primary key to DataFusion. Use with care: DataFusion wrongly assumes that the key stays unique
     /// after a join, and drops sort and group keys (`findings/datafusion_group_order.sh`).

@@ -48,9 +48,9 @@ pub fn statement(catalog: &CatalogSnapshot, statement: &Ddl) -> SqlResult<()> {
                 .iter()
                 .flat_map(|column| &column.type_name)
                 .try_for_each(|name| column_type(catalog, name))?;
-            let named =
+            let named_type =
                 |name: &RelationName| TypeName::Named { name: name.clone(), modifiers: Vec::new(), is_array: false };
-            create.of_type.iter().try_for_each(|name| column_type(catalog, &named(name)))?;
+            create.of_type.iter().try_for_each(|name| column_type(catalog, &named_type(name)))?;
             references(catalog, &create.constraints)
         }
         Ddl::CreateIndex(create) => owner(catalog, Class::Table, &create.table),
@@ -68,9 +68,9 @@ fn locked<'a>(catalog: &'a CatalogSnapshot, statement: &Ddl) -> impl Iterator<It
 /// Checks the TRUNCATE privilege on the named tables and those added by CASCADE. Their partitions and children need
 /// none.
 fn truncate(catalog: &CatalogSnapshot, truncate: &Truncate, statement: &Ddl) -> SqlResult<()> {
-    let named: Vec<&Table> = truncate.tables.iter().filter_map(|target| catalog.relation(&target.name).ok()).collect();
-    let below: Vec<u32> = named.iter().flat_map(|table| catalog.descendants(table.id)).map(|table| table.id).collect();
-    for table in named.into_iter().chain(locked(catalog, statement).filter(|table| !below.contains(&table.id))) {
+    let tables: Vec<&Table> = truncate.tables.iter().filter_map(|target| catalog.relation(&target.name).ok()).collect();
+    let below: Vec<u32> = tables.iter().flat_map(|table| catalog.descendants(table.id)).map(|table| table.id).collect();
+    for table in tables.into_iter().chain(locked(catalog, statement).filter(|table| !below.contains(&table.id))) {
         catalog.check_columns(table, &[], acl::TRUNCATE)?;
         let restarts = truncate.restart_identity;
         let mut restarted = catalog
@@ -116,8 +116,8 @@ fn column_type(catalog: &CatalogSnapshot, name: &TypeName) -> SqlResult<()> {
 fn references(catalog: &CatalogSnapshot, constraints: &[Constraint]) -> SqlResult<()> {
     constraints.iter().filter_map(Constraint::foreign_key).try_for_each(|key| {
         let Ok(parent) = catalog.relation(&key.parent) else { return Ok(()) };
-        let named: Vec<usize> = key.referenced.iter().filter_map(|name| parent.position(name)).collect();
-        catalog.check_columns(parent, if named.is_empty() { &parent.key } else { &named }, acl::REFERENCES)
+        let positions: Vec<usize> = key.referenced.iter().filter_map(|name| parent.position(name)).collect();
+        catalog.check_columns(parent, if positions.is_empty() { &parent.key } else { &positions }, acl::REFERENCES)
     })
 }
 
@@ -212,18 +212,18 @@ fn parts(catalog: &CatalogSnapshot, object: &pg::Object, id: u32, names: &pg::An
 
 /// Checks that the user has USAGE on the schema of each object that an expression (such as a new default) names.
 pub fn expression(catalog: &CatalogSnapshot, bound: &str) -> SqlResult<()> {
-    let mut named = pg::aliases::ids(bound).into_iter().filter_map(|id| Securable::object(catalog.object(id)?));
-    named.try_for_each(|part| catalog.check_schema_usage(&part))
+    let mut referenced = pg::aliases::ids(bound).into_iter().filter_map(|id| Securable::object(catalog.object(id)?));
+    referenced.try_for_each(|part| catalog.check_schema_usage(&part))
 }
 
 /// Fails with 42501 unless the table's owner may execute the functions that an index expression calls, directly or
 /// through operators. `bound` is the expression with its names resolved.
 pub fn index_expression(catalog: &CatalogSnapshot, table: &Table, bound: &str) -> SqlResult<()> {
     let owner = catalog.protection(&Securable::table(table)).owner;
-    let named = Vec::from_iter(pg::aliases::ids(bound).into_iter().filter_map(|id| catalog.object(id)));
-    let operators = named.iter().filter(|object| object.kind == ObjectKind::Operator);
+    let referenced = Vec::from_iter(pg::aliases::ids(bound).into_iter().filter_map(|id| catalog.object(id)));
+    let operators = referenced.iter().filter(|object| object.kind == ObjectKind::Operator);
     let indirect = operators.flat_map(|operator| &operator.objects).filter_map(|id| catalog.object(*id));
-    for object in named.iter().copied().chain(indirect).filter(|object| object.kind == ObjectKind::Function) {
+    for object in referenced.iter().copied().chain(indirect).filter(|object| object.kind == ObjectKind::Function) {
         if let Some(function) = Securable::object(object)
             && catalog.held(owner, &function).privileges & acl::EXECUTE == 0
         {

@@ -356,14 +356,14 @@ pub fn alter_defaults(
 /// Returns the ACL that ALTER DEFAULT PRIVILEGES gives to a new object of `owner`. Returns `None` if that equals the
 /// built-in default ACL.
 pub fn first_acl(catalog: &CatalogSnapshot, object: &Securable, owner: u32) -> Option<Acl> {
-    let of = |place: Securable| {
+    let defaults_of = |place: Securable| {
         let is_it =
             |known_acl: &&DefaultAcl| known_acl.role == owner && known_acl.objects == default_letter(object.class);
         catalog.protection(&place).defaults.iter().find(is_it).map(|default| default.acl.clone())
     };
     let initial = default_acl(object.class, owner);
-    let mut acl = of(catalog.own_database()).unwrap_or_else(|| initial.clone());
-    let added = object.schema.as_ref().and_then(|schema| of(catalog.securable_schema(schema).ok()?));
+    let mut acl = defaults_of(catalog.own_database()).unwrap_or_else(|| initial.clone());
+    let added = object.schema.as_ref().and_then(|schema| defaults_of(catalog.securable_schema(schema).ok()?));
     added.into_iter().flat_map(|added| added.items).for_each(|item| acl.add(item));
     Some(acl.sorted()).filter(|acl| *acl != initial)
 }

@@ -66,13 +66,13 @@ fn add(roles: &mut Roles, new: Membership) -> SqlResult<Option<SqlError>> {
 }
 
 /// Revokes a membership, or only its admin option if `gone.admin` is set.
-fn remove(roles: &mut Roles, gone: Membership) -> Option<SqlError> {
-    let Some(at) = position_of(roles, gone) else {
+fn remove(roles: &mut Roles, removed: Membership) -> Option<SqlError> {
+    let Some(at) = position_of(roles, removed) else {
         let message =
-            format!("role \"{}\" is not a member of role \"{}\"", roles.name_of(gone.member), roles.name_of(gone.role));
+            format!("role \"{}\" is not a member of role \"{}\"", roles.name_of(removed.member), roles.name_of(removed.role));
         return Some(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
     };
-    if gone.admin {
+    if removed.admin {
         roles.memberships[at].admin = false;
     } else {
         roles.memberships.remove(at);

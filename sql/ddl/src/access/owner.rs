@@ -211,9 +211,9 @@ pub fn owned_by(catalog: &CatalogSnapshot, role: u32, verb: &str) -> SqlResult<V
         return Err(denied(format!("permission denied to {verb} objects")));
     }
     if role <= LAST_SYSTEM_OID {
-        let what = if verb == "drop" { verb } else { "reassign ownership of" };
+        let action_text = if verb == "drop" { verb } else { "reassign ownership of" };
         let message = format!(
-            "cannot {what} objects owned by role {} because they are required by the database system",
+            "cannot {action_text} objects owned by role {} because they are required by the database system",
             catalog.roles().name_of(role)
         );
         return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));

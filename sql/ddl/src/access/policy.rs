@@ -62,12 +62,12 @@ pub async fn run(
     let mut protection = Protection::clone(&pending.catalog.protection(&object));
     let describe_policy = |name: &str| format!("policy \"{name}\" for table \"{}\"", table.name);
     let place = |name: &str| protection.policies.iter().position(|candidate| candidate.name == name);
-    let taken = |name: &str| {
+    let duplicate_error = |name: &str| {
         Err(SqlError::new(SqlState::DUPLICATE_OBJECT, format!("{} already exists", describe_policy(name))))
     };
     let mut policy = match (action, place(name)) {
-        (PolicyAction::Create { .. }, Some(_)) => return taken(name),
-        (PolicyAction::Rename(to), _) if place(to).is_some() => return taken(to),
+        (PolicyAction::Create { .. }, Some(_)) => return duplicate_error(name),
+        (PolicyAction::Rename(to), _) if place(to).is_some() => return duplicate_error(to),
         (PolicyAction::Create { command, permissive, .. }, None) => {
             let id = gateway.new_ids(1).await?;
             Policy {

@@ -203,10 +203,10 @@ fn choose_name(
         }
         Some(name) => Ok(name.clone()),
         None => {
-            let mut taken = taken_names.to_vec();
-            taken.extend(child.checks.iter().map(|check| check.name.clone()));
-            taken.extend(child.foreign_keys.iter().map(|key| key.name.clone()));
-            Ok(catalog.free_name(&child.schema, [&child.name, &joined(child, columns)], "fkey", &taken))
+            let mut names = taken_names.to_vec();
+            names.extend(child.checks.iter().map(|check| check.name.clone()));
+            names.extend(child.foreign_keys.iter().map(|key| key.name.clone()));
+            Ok(catalog.free_name(&child.schema, [&child.name, &joined(child, columns)], "fkey", &names))
         }
     }
 }
@@ -220,12 +220,12 @@ fn is_alike(from: PgType, to: PgType) -> bool {
 
 /// Returns whether a foreign key of `child` converts between types that are not [alike](is_alike).
 pub(crate) fn is_mixed(catalog: &CatalogSnapshot, child: &TableDescriptor, key: &ForeignKeyDescriptor) -> bool {
-    let of = |table: &TableDescriptor, at: usize| table.columns[at].column_type.pg_type.below_domains();
+    let base_type_at = |table: &TableDescriptor, at: usize| table.columns[at].column_type.pg_type.below_domains();
     catalog.by_id(key.parent).is_some_and(|parent| {
         key.columns
             .iter()
             .zip(&key.referenced)
-            .any(|(child_column, other)| !is_alike(of(child, *child_column), of(parent, *other)))
+            .any(|(child_column, other)| !is_alike(base_type_at(child, *child_column), base_type_at(parent, *other)))
     })
 }
 
@@ -357,10 +357,10 @@ async fn put(
 
 /// Removes the foreign keys with the ids `gone` from the table `child`. Also removes `child` from the `referrers` list
 /// of each table that it no longer references.
-pub fn remove(pending: &mut PendingDdl, child: u32, gone: &[u32]) {
+pub fn remove(pending: &mut PendingDdl, child: u32, removed_ids: &[u32]) {
     let Some(table) = pending.catalog.by_id(child) else { return };
     let mut new = TableDescriptor { version: table.version + 1, ..(**table).clone() };
-    let (removed, remaining) = new.foreign_keys.into_iter().partition(|key| gone.contains(&key.id));
+    let (removed, remaining) = new.foreign_keys.into_iter().partition(|key| removed_ids.contains(&key.id));
     new.foreign_keys = remaining;
     let removed: Vec<ForeignKeyDescriptor> = removed;
     let parents: BTreeSet<u32> = removed.iter().map(|key| key.parent).collect();

@@ -183,15 +183,15 @@ fn check_locale(all: &CatalogSnapshot, template: &Database, locale: &DatabaseLoc
         return Ok(());
     }
     let provider = |locale: &DatabaseLocale| if locale.icu.is_some() { "icu" } else { "libc" };
-    let (what, new, old) = match (&locale.icu, &inherited.icu) {
+    let (setting_name, new, old) = match (&locale.icu, &inherited.icu) {
         (Some(new), Some(old)) => ("ICU locale", new.as_str(), old.as_str()),
         (None, None) if locale.collate == inherited.collate => ("LC_CTYPE", &*locale.ctype, &*inherited.ctype),
         (None, None) => ("collation", &*locale.collate, &*inherited.collate),
         _ => ("locale provider", provider(locale), provider(&inherited)),
     };
-    let message = format!("new {what} ({new}) is incompatible with the {what} of the template database ({old})");
+    let message = format!("new {setting_name} ({new}) is incompatible with the {setting_name} of the template database ({old})");
     Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
-        .with_hint(format!("Use the same {what} as in the template database, or use template0 as template.")))
+        .with_hint(format!("Use the same {setting_name} as in the template database, or use template0 as template.")))
 }
 
 /// Returns the named database, if it may be dropped or renamed.

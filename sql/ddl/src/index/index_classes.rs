@@ -24,16 +24,16 @@ pub(crate) fn resolve(pending: &PendingDdl, table: &TableDescriptor, create: &Cr
         if key.column().is_none() && pg::binding::is_untyped_literal(&key.expr.text) {
             catalog.class_of_key(&method, pg::oid::UNKNOWN, key.class.as_ref())?;
         }
-        let of = match key.column() {
+        let column_type = match key.column() {
             Some(name) => table.position(name).map(|at| table.columns[at].column_type),
             // An invalid expression is reported later, when the index is described.
             None => (pending.bind(table, pg::binding::TextKind::Expression, &key.expr.text).ok())
                 .and_then(|text| Expression::described(&text, table, catalog).ok())
-                .map(|(of, _)| of),
+                .map(|(column_type, _)| column_type),
         };
-        let Some(of) = of.map(|of| of.pg_type.oid()).filter(|of| *of != pg::oid::RECORD) else { continue };
-        let found = catalog.class_of_key(&method, of, key.class.as_ref())?;
-        check_equality(create.unique, found, of)?;
+        let Some(type_oid) = column_type.map(|column_type| column_type.pg_type.oid()).filter(|type_oid| *type_oid != pg::oid::RECORD) else { continue };
+        let found = catalog.class_of_key(&method, type_oid, key.class.as_ref())?;
+        check_equality(create.unique, found, type_oid)?;
         store(key, found);
     }
     Ok(resolved)

@@ -146,10 +146,10 @@ pub fn unique_index(
     id: u32,
     taken_names: &[String],
 ) -> SqlResult<IndexDescriptor> {
-    let named = unique
+    let chosen_name = unique
         .name
         .or_else(|| unique.primary.then(|| catalog.free_name(&table.schema, [&table.name, ""], "pkey", taken_names)));
-    let name = match named {
+    let name = match chosen_name {
         Some(name) if catalog.has_relation(&table.schema, &name) || taken_names.contains(&name) => {
             return Err(store::duplicate_relation(&name));
         }
@@ -229,8 +229,8 @@ pub async fn create(
                 "a hash-sharded index with an expression, a collation, a predicate or another method than btree",
             ));
         }
-        let taken = create.name.clone().filter(|name| pending.catalog.has_relation(&table.schema, name));
-        return match taken {
+        let duplicate_name = create.name.clone().filter(|name| pending.catalog.has_relation(&table.schema, name));
+        return match duplicate_name {
             Some(name) if create.if_not_exists => {
                 let message = format!("relation \"{name}\" already exists, skipping");
                 Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)))
@@ -399,14 +399,14 @@ pub async fn build_concurrently(
     transaction.backend.begins_progress("CREATE INDEX CONCURRENTLY", table.id, index);
     let label = Bytes::from(format!("CREATE INDEX CONCURRENTLY ON {}", create.table));
     let (_, version) = change(gateway, table.id, Some(table.version), add).await?;
-    let ask = TableLockRequest { wait: true, timeout: transaction.lock_timeout, label };
+    let lock_request = TableLockRequest { wait: true, timeout: transaction.lock_timeout, label };
     let filled = transaction.guard.run(async {
         gateway.publish(version).await?;
-        gateway.writers_ended(table.id, transaction.txn.as_ref(), &ask).await?;
+        gateway.writers_ended(table.id, transaction.txn.as_ref(), &lock_request).await?;
         let write = |table: &mut TableDescriptor| set_state(table, index, false, false);
         let (written, version) = change(gateway, table.id, None, write).await?;
         gateway.publish(version).await?;
-        gateway.writers_ended(table.id, transaction.txn.as_ref(), &ask).await?;
+        gateway.writers_ended(table.id, transaction.txn.as_ref(), &lock_request).await?;
         // `written` is the descriptor as stored: its schema name has a database prefix, and its functions are not
         // resolved. Take both fields from the in-memory descriptor `table` instead.
         let written =

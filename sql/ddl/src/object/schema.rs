@@ -16,10 +16,10 @@ use crate::PendingDdl;
 /// Renames a schema to an unused name. Fails with 0A000 if a definition that names the schema would become invalid.
 pub fn rename(pending: &mut PendingDdl, schema: &Object, new: &str) -> SqlResult<()> {
     let (before, old) = (Arc::clone(&pending.catalog), schema.name.as_str());
-    let named = (before.tables().map(|table| (&table.schema, &table.name)))
+    let relation_names = (before.tables().map(|table| (&table.schema, &table.name)))
         .chain(before.sequences().map(|sequence| (&sequence.schema, &sequence.name)))
         .chain(before.objects().filter(|object| object.id != schema.id).map(|object| (&object.schema, &object.name)));
-    let members = BTreeSet::from_iter(named.filter(|(schema, _)| *schema == old).map(|(_, name)| name.as_str()));
+    let members = BTreeSet::from_iter(relation_names.filter(|(schema, _)| *schema == old).map(|(_, name)| name.as_str()));
     let text = |text: &String| Ok(qualifiers::with_renamed(text, old, new, &members)?);
     let name = |name: &String| if name == old { new.to_owned() } else { name.clone() };
 

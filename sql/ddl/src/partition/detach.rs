@@ -115,12 +115,12 @@ async fn keep_bound(place: DdlScope<'_>, pending: &mut PendingDdl, partition: &T
         return Ok(());
     }
     let members = catalog.descendants(partition.id);
-    let taken = Vec::from_iter(members.iter().flat_map(|member| constraint::names_of(member)));
+    let taken_names = Vec::from_iter(members.iter().flat_map(|member| constraint::names_of(member)));
     let first_id = place.gateway.new_ids(members.len() as u32).await?;
     let mut name = None;
     for (id, member) in (first_id..).zip(members) {
         let clause = CheckClause { name, expr: copied(&bound.constraint), no_inherit: false };
-        let added = check::described(pending, member, clause, id, &taken)?;
+        let added = check::described(pending, member, clause, id, &taken_names)?;
         for check in member.checks.iter().filter(|check| member.id == partition.id && !check.not_valid) {
             if !inherited_constraints::differ(&catalog, (member, &check.expr), (member, &added.expr))? {
                 return Ok(());

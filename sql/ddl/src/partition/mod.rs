@@ -276,8 +276,8 @@ fn check_generation(known_column: &ColumnDefinition, new: &ColumnDefinition, is_
                 "Omit the generation expression in the definition of the child table column to inherit the generation \
              expression from the parent table.",
             ),
-        (Some(Ok(_)), Some(Err(what)), true) => {
-            invalid(format!("column \"{name}\" inherits from generated column but specifies {what}"))
+        (Some(Ok(_)), Some(Err(conflict)), true) => {
+            invalid(format!("column \"{name}\" inherits from generated column but specifies {conflict}"))
         }
         (Some(Ok(_)), Some(Ok(_)), false) => return Ok(()),
         (Some(Ok(_)), _, false) | (_, Some(Ok(_)), false) => {
@@ -308,8 +308,8 @@ fn partitioned(pending: &mut PendingDdl, table: &Table, by: &str) -> SqlResult<T
 fn has_own_row(catalog: &CatalogSnapshot, table: &TableDescriptor, key: &str) -> bool {
     let kind = pg::binding::TextKind::PartitionKey;
     let names = analyzer_catalog::for_expression(key, table.id, catalog).ok();
-    let named = names.and_then(|names| names.references(table.id, (kind, key)).ok()).unwrap_or_default();
-    named.iter().any(|address| address.oid == pg::oids::row_type(oids::of(table.id)))
+    let referenced = names.and_then(|names| names.references(table.id, (kind, key)).ok()).unwrap_or_default();
+    referenced.iter().any(|address| address.oid == pg::oids::row_type(oids::of(table.id)))
         || (table.position(&table.name).is_none() && kind.columns(key).contains(&table.name))
 }
 

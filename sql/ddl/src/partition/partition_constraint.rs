@@ -57,10 +57,10 @@ pub async fn update(gateway: &Gateway, pending: &mut PendingDdl, roots: BTreeSet
             key.parent != table.id
                 && *is_declared.entry(key.id).or_insert_with(|| catalog.inherited_key(child, key).is_none())
         });
-        for (gone, ..) in
+        for (dropped_id, ..) in
             table.partition_constraints().filter(|constraint| keys.iter().all(|(_, key)| key.id != constraint.0))
         {
-            annotate(pending, table.id, gone, None);
+            annotate(pending, table.id, dropped_id, None);
         }
         for (child, key) in keys.into_iter().filter(|(_, key)| table.partition_constraint(key.id).is_none()) {
             lacking.entry(key.id).or_insert((child, key, Vec::new())).2.push(table.id);

@@ -253,8 +253,8 @@ pub(crate) fn name_of_copy(
     }
     let label = if parent.is_key_index(above) { "key" } else { "idx" };
     let (columns, label) = if original.primary { (String::new(), "pkey") } else { (parts.join("_"), label) };
-    let taken = if parent.is_key_index(above) { constraint::names_of(table) } else { Vec::new() };
-    Some(catalog.free_name(&table.schema, [&table.name, &columns], label, &taken))
+    let taken_names = if parent.is_key_index(above) { constraint::names_of(table) } else { Vec::new() };
+    Some(catalog.free_name(&table.schema, [&table.name, &columns], label, &taken_names))
 }
 
 /// Creates on `table` a copy of the index `above` of `parent`, with its constraint. Returns the copy's id.
@@ -301,15 +301,15 @@ pub fn attach(pending: &mut PendingDdl, above: &RelationName, name: &RelationNam
     let (link, links) = (IndexLink { own: own_id, above: above_id }, index_links(&catalog, &table));
     let is_partition = catalog.partitioned(table.id).is_some_and(|current_parent| current_parent.id == parent.id);
     let (own_name, above) = (&name.name, &above.name);
-    let (taken, different) = (SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, SqlState("42P17"));
+    let (in_use, different) = (SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, SqlState("42P17"));
     let (state, detail) = if !is_partition {
-        (taken, format!("Index \"{own_name}\" is not an index on any partition of table \"{}\".", parent.name))
+        (in_use, format!("Index \"{own_name}\" is not an index on any partition of table \"{}\".", parent.name))
     } else if links.contains(&link) {
         return validate(pending, parent.id, above_id);
     } else if links.iter().any(|other| other.above == above_id) {
-        (taken, format!("Another index is already attached for partition \"{}\".", table.name))
+        (in_use, format!("Another index is already attached for partition \"{}\".", table.name))
     } else if links.iter().any(|other| other.own == own_id) {
-        (taken, format!("Index \"{own_name}\" is already attached to another index."))
+        (in_use, format!("Index \"{own_name}\" is already attached to another index."))
     } else if !matches(&table, &parent, link) {
         (different, "The index definitions do not match.".to_owned())
     } else if parent.is_key_index(above_id) && !table.is_key_index(own_id) {

@@ -76,8 +76,8 @@ pub async fn run(
 
 /// Fails with 42710 if a publication or an event trigger has this name.
 pub(crate) fn check_unused(catalog: &CatalogSnapshot, class: Class, name: &str) -> SqlResult<()> {
-    let taken = SqlError::new(SqlState::DUPLICATE_OBJECT, format!("{} \"{name}\" already exists", class.noun()));
-    if catalog.unqualified(class, name).is_ok() { Err(taken) } else { Ok(()) }
+    let duplicate_error = SqlError::new(SqlState::DUPLICATE_OBJECT, format!("{} \"{name}\" already exists", class.noun()));
+    if catalog.unqualified(class, name).is_ok() { Err(duplicate_error) } else { Ok(()) }
 }
 
 async fn create(

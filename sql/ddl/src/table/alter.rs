@@ -110,7 +110,7 @@ impl AlterScope<'_> {
             }
             A::Inherit(parent) => partition::inherit(place, pending, table, catalog.relation(parent)?).await?,
             A::NoInherit(parent) => partition::disinherit(pending, table, catalog.relation(parent)?)?,
-            A::OfType(of) => super::typed_table::set_type(pending, table, of.as_ref())?,
+            A::OfType(type_name) => super::typed_table::set_type(pending, table, type_name.as_ref())?,
             A::SwitchRule(name, state) => action::switch_rule(pending, table, name, *state)?,
             A::SwitchTriggers(which, verb) => action::switch_triggers(pending, table, which, verb, only)?,
             A::Hint(hint) => set_hint(pending, table, hint)?,
@@ -663,7 +663,7 @@ pub fn move_table(pending: &mut PendingDdl, table: &Table, schema: &str) -> SqlR
         return Ok(());
     }
     let sequences =
-        pending.catalog.sequences().filter(|sequence| sequence.owner.is_some_and(|of| of.table == table.id));
+        pending.catalog.sequences().filter(|sequence| sequence.owner.is_some_and(|sequence_owner| sequence_owner.table == table.id));
     let sequences: Vec<_> = sequences.cloned().collect();
     let indexes =
         table.indexes.iter().map(|index| &index.name).chain(table.expression_indexes.iter().map(|index| &index.name));

@@ -115,8 +115,8 @@ pub fn of_result(
     let mut clauses = Vec::new();
     for (at, column) in statement.columns().iter().enumerate() {
         if statement.has_collation_conflict(at) {
-            let (name, of) = (&column.name, pg::types::shown(column.oid));
-            let message = format!("no collation was derived for column \"{name}\" with collatable type {of}");
+            let (name, type_name) = (&column.name, pg::types::shown(column.oid));
+            let message = format!("no collation was derived for column \"{name}\" with collatable type {type_name}");
             return Err(SqlError::new(SqlState("42P22"), message)
                 .with_hint("Use the COLLATE clause to set the collation explicitly."));
         }
@@ -165,8 +165,8 @@ fn check_class(class: Option<&str>) -> SqlResult<()> {
 
 /// Fails with 0A000 if a unique key of this type cannot be stored under a nondeterministic collation.
 fn check_unique(column_type: ColumnType) -> SqlResult<()> {
-    let what = || format!("a unique index on type {} with a nondeterministic collation", column_type.sql_name());
-    if column_type.has_collated_keys() { Ok(()) } else { Err(SqlError::unsupported(what())) }
+    let feature = || format!("a unique index on type {} with a nondeterministic collation", column_type.sql_name());
+    if column_type.has_collated_keys() { Ok(()) } else { Err(SqlError::unsupported(feature())) }
 }
 
 impl ColumnCollations {

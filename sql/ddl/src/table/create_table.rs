@@ -125,8 +125,8 @@ async fn build_descriptor(
     let TableDefinition { mut table, draws, uniques, checks, .. } = design;
     let mut names = vec![table.name.clone()];
     names.extend(table.primary_key.clone());
-    if let Some(taken) = names[1..].iter().find(|name| catalog.has_relation(&table.schema, name)) {
-        return Err(store::duplicate_relation(taken));
+    if let Some(duplicate_name) = names[1..].iter().find(|name| catalog.has_relation(&table.schema, name)) {
+        return Err(store::duplicate_relation(duplicate_name));
     }
     let mut id = gateway.new_ids(1 + (draws.len() + uniques.len() + checks.len() + more) as u32).await?;
     table.id = id;

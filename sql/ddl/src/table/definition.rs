@@ -143,12 +143,12 @@ fn name_by_original_columns(
 ) {
     let is_renamed = |id: u32| table.annotation(AnnotationKind::IndexColumnNames, id).is_some();
     let Some(schema) = new.schema.as_deref().filter(|_| table.member_ids().any(is_renamed)) else { return };
-    let mut taken = Vec::new();
+    let mut taken_names = Vec::new();
     let mut name = |id: u32, label: &str| {
         let (index, mut parts) = (catalog::indexes::of(table).find(|index| index.part() == id)?, Vec::new());
         index.attribute_names(table).into_iter().for_each(|column| crate::index::push_name_part(&mut parts, column));
-        let name = catalog.free_name(schema, [&new.name, &parts.join("_")], label, &taken);
-        taken.push(name.clone());
+        let name = catalog.free_name(schema, [&new.name, &parts.join("_")], label, &taken_names);
+        taken_names.push(name.clone());
         Some(name)
     };
     let keys = copies.constraints.iter_mut().filter_map(|constraint| match constraint {
@@ -207,11 +207,11 @@ fn statistics(
 ) -> SqlResult<Vec<String>> {
     let all = || catalog.of_kind(pg::ObjectKind::Statistics);
     let neighbours = all().filter(|object| Some(&object.schema) == new.schema.as_ref());
-    let mut taken = Vec::from_iter(neighbours.map(|neighbour| neighbour.name.clone()));
+    let mut taken_names = Vec::from_iter(neighbours.map(|neighbour| neighbour.name.clone()));
     let mut statements = Vec::new();
     for object in all().filter(|object| object.goes_with(table.id)) {
         let names = catalog::analyzer_catalog::about(object.id, catalog)?;
-        let (name, definition) = names.copy_of_statistics(object.id, &new.name, &taken)?;
+        let (name, definition) = names.copy_of_statistics(object.id, &new.name, &taken_names)?;
         let relation_name = RelationName { name: name.clone(), ..new.clone() };
         statements.push(format!("CREATE STATISTICS {relation_name} {definition} FROM {new}"));
         let comments = user_objects::descriptions(catalog, Some(oids::view(object.id)))?;
@@ -221,7 +221,7 @@ fn statistics(
         {
             statements.push(format!("COMMENT ON STATISTICS {relation_name} IS '{}'", comment.text.replace('\'', "''")));
         }
-        taken.push(name);
+        taken_names.push(name);
     }
     Ok(statements)
 }

@@ -334,16 +334,16 @@ impl<'a> RowCopier<'a> {
         for keys in keys.chunks(CATCH_UP_ROWS) {
             let before = keys.iter().zip(copied.get_many(keys).await?).filter_map(|(key, value)| value.map(|_| key));
             let copies = before.map(|key| self.new_key(key)).collect::<SqlResult<Vec<Bytes>>>()?;
-            let (txn, mut gone) = (client.begin().await?, Vec::new());
+            let (txn, mut deleted_keys) = (client.begin().await?, Vec::new());
             for (key, value) in copies.iter().zip(txn.get_many(&copies).await?) {
                 let value = value.ok_or_else(|| SqlError::internal("a copied row is missing"))?;
-                gone.push(Change {
+                deleted_keys.push(Change {
                     old_key: key.clone(),
                     old: Vec::new(),
                     row: self.target.codec.decode(key, &value)?,
                 });
             }
-            self.target.delete(&txn, &gone, self.options(ConflictCheck::AtCommit)).await?;
+            self.target.delete(&txn, &deleted_keys, self.options(ConflictCheck::AtCommit)).await?;
             commit(&txn).await?;
         }
         for keys in keys.chunks(CATCH_UP_ROWS) {

@@ -48,7 +48,7 @@ pub fn of(
 
 /// Returns true if the value of a new column must be computed or checked for each row.
 fn is_computed(catalog: &CatalogSnapshot, column: &ColumnDefinition, session_snapshot: &SessionSnapshot) -> bool {
-    let of = column.type_name.as_ref().and_then(|name| type_name::resolve(name, catalog).ok());
+    let column_type = column.type_name.as_ref().and_then(|name| type_name::resolve(name, catalog).ok());
     let is_volatile = |expression: &str| {
         let query = format!("SELECT {expression}");
         let (parsed, names) = (object::parsed(&query).ok()?, analyzer_catalog::of(&query, catalog).ok()?);
@@ -58,8 +58,8 @@ fn is_computed(catalog: &CatalogSnapshot, column: &ColumnDefinition, session_sna
         Some(statement.is_volatile() || of_defaults == pg::tree::Volatility::Volatile)
     };
     match &column.value {
-        _ if of.is_some_and(|of| pg::types::has_constraints(of.pg_type.oid())) => true,
-        None => of.is_some_and(|of| has_volatile_default(of, catalog)),
+        _ if column_type.is_some_and(|column_type| pg::types::has_constraints(column_type.pg_type.oid())) => true,
+        None => column_type.is_some_and(|column_type| has_volatile_default(column_type, catalog)),
         Some(ColumnValue::Default(expression)) => is_volatile(&expression.text) == Some(true),
         Some(_) => true,
     }

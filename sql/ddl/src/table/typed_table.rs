@@ -30,8 +30,8 @@ fn wrong_kind<T>(message: impl Into<String>) -> SqlResult<T> {
 /// Returns the oid of a type made by CREATE TYPE … AS. Fails with 42704 if it is unknown, and with 42809 for any other
 /// type.
 fn resolve(name: &RelationName, catalog: &CatalogSnapshot) -> SqlResult<u32> {
-    let named = TypeName::Named { name: name.clone(), modifiers: Vec::new(), is_array: false };
-    let oid = type_name::resolve(&named, catalog)?.pg_type.oid();
+    let named_type = TypeName::Named { name: name.clone(), modifiers: Vec::new(), is_array: false };
+    let oid = type_name::resolve(&named_type, catalog)?.pg_type.oid();
     match object_of(oid).is_some() && pg::types::row(oid).is_some_and(|row| row.kind == b'c') {
         true => Ok(oid),
         false => wrong_kind(format!("type {name} is not a composite type")),
@@ -47,8 +47,8 @@ fn attributes(oid: u32, catalog: &CatalogSnapshot) -> SqlResult<Vec<(String, u32
 /// Returns `create` with a full definition for each attribute of its type, if it has one. Fails with 42703 or 42701 for
 /// the options of an unknown or a repeated column.
 pub(crate) fn with_columns<'a>(create: &'a CreateTable, catalog: &CatalogSnapshot) -> SqlResult<Cow<'a, CreateTable>> {
-    let Some(of) = &create.of_type else { return Ok(Cow::Borrowed(create)) };
-    let attributes = attributes(resolve(of, catalog)?, catalog)?;
+    let Some(composite_name) = &create.of_type else { return Ok(Cow::Borrowed(create)) };
+    let attributes = attributes(resolve(composite_name, catalog)?, catalog)?;
     for (at, ColumnDefinition { name, .. }) in create.columns.iter().enumerate() {
         if attributes.iter().all(|(candidate, ..)| candidate != name) {
             return Err(SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")));
@@ -68,10 +68,10 @@ pub(crate) fn with_columns<'a>(create: &'a CreateTable, catalog: &CatalogSnapsho
 /// Records that the table is of the type `of`, or of none. Fails like [`set_type`].
 pub(crate) fn annotate(
     table: &mut TableDescriptor,
-    of: Option<&RelationName>,
+    composite_name: Option<&RelationName>,
     catalog: &CatalogSnapshot,
 ) -> SqlResult<()> {
-    let oid = of.map(|of| resolve(of, catalog)).transpose()?;
+    let oid = composite_name.map(|composite_name| resolve(composite_name, catalog)).transpose()?;
     oid.map_or(Ok(()), |oid| check_columns(table, &attributes(oid, catalog)?))?;
     table.annotate(AnnotationKind::OfType, WHOLE, oid.map(|oid| oid.to_string()));
     Ok(())
@@ -95,8 +95,8 @@ fn check_columns(table: &TableDescriptor, attributes: &[(String, u32, i32)]) -> 
 
 /// Runs ALTER TABLE … OF, or NOT OF. Fails with 42809 for a child table or a type that is not composite, and with 42804
 /// if the columns differ from the attributes.
-pub(crate) fn set_type(pending: &mut PendingDdl, table: &Table, of: Option<&RelationName>) -> SqlResult<()> {
-    match of {
+pub(crate) fn set_type(pending: &mut PendingDdl, table: &Table, composite_name: Option<&RelationName>) -> SqlResult<()> {
+    match composite_name {
         None if table.family.of_type().is_none() => {
             return wrong_kind(format!("\"{}\" is not a typed table", table.name));
         }
@@ -104,7 +104,7 @@ pub(crate) fn set_type(pending: &mut PendingDdl, table: &Table, of: Option<&Rela
         _ => {}
     }
     let mut new = foreign_key::next(table);
-    annotate(&mut new, of, &pending.catalog)?;
+    annotate(&mut new, composite_name, &pending.catalog)?;
     pending.put(Arc::new(new));
     Ok(())
 }

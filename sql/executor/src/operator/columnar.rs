@@ -75,7 +75,7 @@ impl Operator for ColumnarState {
             let rows = batch.num_rows().min(CHUNK_ROWS);
             let columns = batch.columns().iter().zip(run.column_types());
             self.chunk = columns
-                .map(|(column, of)| values_of(&column.slice(0, rows), *of).map(Vec::into_iter))
+                .map(|(column, column_type)| values_of(&column.slice(0, rows), *column_type).map(Vec::into_iter))
                 .collect::<SqlResult<_>>()?;
             (self.chunk_rows, self.rest) =
                 (rows, (rows < batch.num_rows()).then(|| batch.slice(rows, batch.num_rows() - rows)));

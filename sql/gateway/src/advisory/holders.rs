@@ -135,16 +135,16 @@ impl HeldLocks {
     /// Releases the transaction-level locks taken after the position `place`, which is a count of acquisitions. Returns
     /// the locks that become free, or that are downgraded from exclusive to shared.
     pub fn end_since(&mut self, place: usize) -> Vec<Name> {
-        let mut gone = Vec::new();
+        let mut released = Vec::new();
         for (name, shared) in self.order.split_off(place.min(self.order.len())) {
             if let Some(counts) = self.locks.get_mut(&name) {
                 counts.transaction[usize::from(shared)] -= 1;
                 if self.after_release(name, shared) {
-                    gone.push(name);
+                    released.push(name);
                 }
             }
         }
-        gone
+        released
     }
     /// Releases all session-level holds. Returns the locks that this downgrades or frees.
     pub fn end_session(&mut self) -> Vec<Name> {

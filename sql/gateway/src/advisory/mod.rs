@@ -233,8 +233,8 @@ impl SessionAdvisoryLocks {
 
     /// Releases one session-level hold of a lock. Returns `false` if the session has no such hold.
     pub async fn unlock(self: &Arc<Self>, name: Name, shared: bool) -> bool {
-        let Some(gone) = self.state.lock().held.remove(name, shared) else { return false };
-        if gone {
+        let Some(released) = self.state.lock().held.remove(name, shared) else { return false };
+        if released {
             self.free(vec![name]);
         }
         self.freed().await;
@@ -243,8 +243,8 @@ impl SessionAdvisoryLocks {
 
     /// Releases all session-level locks.
     pub async fn unlock_all(self: &Arc<Self>) {
-        let gone = self.state.lock().held.end_session();
-        self.free(gone);
+        let released = self.state.lock().held.end_session();
+        self.free(released);
         self.freed().await;
     }
 
@@ -257,17 +257,17 @@ impl SessionAdvisoryLocks {
     /// Releases transaction-level advisory locks in the background, keeping only the oldest `place` ones. Called at
     /// ROLLBACK TO and at the end of a transaction.
     pub fn end_since(self: &Arc<Self>, place: usize) {
-        let gone = self.state.lock().held.end_since(place);
-        self.free(gone);
+        let released = self.state.lock().held.end_since(place);
+        self.free(released);
     }
 
     /// Releases all locks in the background, at the end of the session.
     pub fn end(self: &Arc<Self>) {
-        let gone = {
+        let released = {
             let mut state = self.state.lock();
             [state.held.end_since(0), state.held.end_session()].concat()
         };
-        self.free(gone);
+        self.free(released);
     }
 
     /// Waits until the background task that releases this session's advisory locks has finished.

@@ -68,11 +68,11 @@ pub(crate) fn proof(
     let encryption = if tls { "SSL encryption" } else { "no encryption" };
     let client = format!("host \"{address}\", user \"{user}\", database \"{database}\", {encryption}");
     // For `+role` in a rule only real membership counts: a superuser is not implicitly a member of every role.
-    let is_member = |of: &str| {
+    let is_member = |group: &str| {
         roles
             .named(user)
-            .zip(roles.named(of))
-            .is_some_and(|(user, of)| roles.reached(user.oid, false).contains(&of.oid))
+            .zip(roles.named(group))
+            .is_some_and(|(user, group)| roles.reached(user.oid, false).contains(&group.oid))
     };
     let rule = rules_in_force(roles, trusting)?.into_iter().find(|rule| rule.matches(applicant, is_member));
     let rule = rule.ok_or_else(|| refused(&format!("no pg_hba.conf entry for {client}")))?;

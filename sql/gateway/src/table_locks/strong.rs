@@ -328,8 +328,8 @@ impl TableLocks {
         let (answers, live, local_answer) = join3(self.config.client.call_back(request), live, local_answer).await;
         let mut in_the_way = Vec::new();
         for answer in answers?.into_iter().filter(|answer| answer.gateway_id != self.me.gateway).chain([local_answer]) {
-            let stands = |used: &&TableUse| Modes::from_bits(used.modes as u8).exclude(mode);
-            let against: Vec<&TableUse> = answer.uses.iter().filter(stands).collect();
+            let conflicts = |used: &&TableUse| Modes::from_bits(used.modes as u8).exclude(mode);
+            let against: Vec<&TableUse> = answer.uses.iter().filter(conflicts).collect();
             if against.is_empty() {
                 acknowledged.insert(answer.gateway_id);
             }

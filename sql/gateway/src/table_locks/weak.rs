@@ -34,16 +34,16 @@ pub struct WeakLockRequest {
 
 impl TableLocks {
     /// Waits until no strong (DDL) table lock blocks the request of `txn`. With NOWAIT, returns `false` if one does.
-    pub async fn wait(&self, txn: &Txn, request: WeakLockRequest, ask: &TableLockRequest) -> SqlResult<bool> {
-        if !ask.wait {
+    pub async fn wait(&self, txn: &Txn, request: WeakLockRequest, lock_options: &TableLockRequest) -> SqlResult<bool> {
+        if !lock_options.wait {
             self.lower_stale_barriers(request, false).await?;
             return Ok(!self.is_stopped(request));
         }
         let key = [record::queue_key(request.table)];
         let row_mode =
             if request.mode == Mode::RowExclusive { RowLockMode::NoKeyUpdate } else { RowLockMode::KeyShare };
-        let lock = ask.row_lock(row_mode);
-        let mut lowered = pin!(self.lowered(request, ask));
+        let lock = lock_options.row_lock(row_mode);
+        let mut lowered = pin!(self.lowered(request, lock_options));
         let waited = match select(lowered.as_mut(), pin!(txn.lock_rows(&key, &lock))).await {
             Either::Left((lowered, _)) => lowered,
             // Getting to the head of the wait queue does not prove that the table is free, because a leader change can
@@ -63,8 +63,8 @@ impl TableLocks {
 
     /// Waits until this gateway learns that the blocking DDL lock is released. Also polls the stored list of holders,
     /// in case the release message was lost.
-    async fn lowered(&self, request: WeakLockRequest, ask: &TableLockRequest) -> SqlResult<()> {
-        let until = ask.until(&*self.config.clock);
+    async fn lowered(&self, request: WeakLockRequest, lock_options: &TableLockRequest) -> SqlResult<()> {
+        let until = lock_options.until(&*self.config.clock);
         let (clock, barriers) = (&self.config.clock, self.catalog.barriers());
         let mut pause = MAX_PAUSE;
         loop {
@@ -99,15 +99,15 @@ impl TableLocks {
             return Ok(());
         }
         let (_, record) = self.read(request.table).await?;
-        let stands = |holder: &Holder| record.iter().any(|candidate| candidate.session == holder.session);
-        let (stand, mut gone): (Vec<Holder>, Vec<Holder>) = against.into_iter().partition(stands);
+        let is_still_holder = |holder: &Holder| record.iter().any(|candidate| candidate.session == holder.session);
+        let (stand, mut departed): (Vec<Holder>, Vec<Holder>) = against.into_iter().partition(is_still_holder);
         if thorough {
-            gone.extend(self.dead(&stand).await?);
+            departed.extend(self.dead(&stand).await?);
             // Read the holders again, which also updates this gateway's catalog. A dead session may have committed a
             // schema change just before it died.
             self.read(request.table).await?;
         }
-        self.catalog.barriers().lower(request.table, &gone);
+        self.catalog.barriers().lower(request.table, &departed);
         Ok(())
     }
 }

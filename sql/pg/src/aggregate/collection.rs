@@ -50,8 +50,8 @@ pub(super) fn append_json(
 ) -> Result<()> {
     let value = &*any_array::for_json(type_oid, value);
     let value = object_names::printable(type_oid, value, runtime);
-    let (of, value) = lsn_output::printable(type_oid, &value);
-    rupg_func::json_value(of, &value, is_key, runtime, text)
+    let (printed_type, value) = lsn_output::printable(type_oid, &value);
+    rupg_func::json_value(printed_type, &value, is_key, runtime, text)
 }
 
 impl Collection {

@@ -53,7 +53,7 @@ impl Transition {
         is_moving: bool,
         runtime: &Runtime<'_>,
     ) -> Result<Self> {
-        let collation = arguments.last().copied().filter(|of| collations::is_collation_type(*of));
+        let collation = arguments.last().copied().filter(|type_oid| collations::is_collation_type(*type_oid));
         let arguments = &arguments[..arguments.len() - usize::from(collation.is_some())];
         let catalog = Env::catalog(runtime).filter(|_| is_moving);
         let moving = catalog.and_then(|catalog| {

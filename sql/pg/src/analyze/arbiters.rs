@@ -26,9 +26,9 @@ impl AnalyzerCatalog {
                     None => None,
                 },
             };
-            let named = clauses.iter().find(|clause| clause.position == at);
-            let named = named.map(|clause| self.find_collation(&clause.name, &[])).transpose()?;
-            if let Some(collation) = named.or(derived).filter(|collation| collation.oid != column.collation) {
+            let clause = clauses.iter().find(|clause| clause.position == at);
+            let explicit_collation = clause.map(|clause| self.find_collation(&clause.name, &[])).transpose()?;
+            if let Some(collation) = explicit_collation.or(derived).filter(|collation| collation.oid != column.collation) {
                 self.catalog_mut().set_index_column(index, at, *class, collation.oid, column)?;
             }
         }

@@ -106,8 +106,8 @@ pub(crate) fn check_schemas(
         Authorship::StandardBody => return Ok(()),
         Authorship::Rules { offset, .. } | Authorship::RulesAndWith { offset } => *offset,
     };
-    let mut named = query.perms.iter().filter(|perm| perm.check_as == 0 && !perm.invoker);
-    named.try_for_each(|perm| authority.check_schema_of(perm.relid))?;
+    let mut named_perms = query.perms.iter().filter(|perm| perm.check_as == 0 && !perm.invoker);
+    named_perms.try_for_each(|perm| authority.check_schema_of(perm.relid))?;
     // A write through a view contains copies of the view's WHERE condition and column expressions. The user did not
     // write those, so the user needs no USAGE privilege on the schemas of the functions that they call.
     let is_through_view = query.write.as_ref().is_some_and(|write| write.views > 0);

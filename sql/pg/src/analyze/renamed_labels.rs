@@ -33,14 +33,14 @@ impl Statement {
                     constants.extend(tokens.at(location as i32).map(|at| (&tokens.all[at], expr.ty, value.clone())));
                 }
             });
-            for (literal, of, value) in constants {
+            for (literal, type_oid, value) in constants {
                 // Check that the token really is this constant. A constant may come from a row security policy, and its
                 // location then refers to the policy's text.
                 let written = literal.text().filter(|_| literal.kind == token::SCONST);
                 if written.is_some_and(|written| {
-                    before.input(of, written, session_snapshot).is_ok_and(|input| input == value)
-                }) && let Ok(Some(new)) = now.output(of, &value, session_snapshot)
-                    && before.output(of, &value, session_snapshot)?.as_ref() != Some(&new)
+                    before.input(type_oid, written, session_snapshot).is_ok_and(|input| input == value)
+                }) && let Ok(Some(new)) = now.output(type_oid, &value, session_snapshot)
+                    && before.output(type_oid, &value, session_snapshot)?.as_ref() != Some(&new)
                 {
                     edits.replace(literal.start..literal.end, format!("'{}'", new.replace('\'', "''")));
                 }

@@ -29,9 +29,9 @@ impl AnalyzerCatalog {
     /// Checks the row filter of the table with this id, except for its collations. Fails like a query's WHERE clause,
     /// and with 0A000 for what a row filter may not use.
     pub fn check_row_filter(&self, table: u32, filter: &RowFilter, session_snapshot: &SessionSnapshot) -> Result<()> {
-        let gone = || Error::internal(format!("table {table} has gone"));
-        let (schema, name) = self.relation(oid_of(table)).ok_or_else(gone)?;
-        let mut select = parse(&format!("SELECT FROM ONLY {}", qualified(schema, name)))?.pop().ok_or_else(gone)?.node;
+        let missing_error = || Error::internal(format!("table {table} has gone"));
+        let (schema, name) = self.relation(oid_of(table)).ok_or_else(missing_error)?;
+        let mut select = parse(&format!("SELECT FROM ONLY {}", qualified(schema, name)))?.pop().ok_or_else(missing_error)?.node;
         let mut condition = filter.node.clone();
         each_node(&mut condition, &mut |node| {
             while let Node::CollateClause(clause) = node

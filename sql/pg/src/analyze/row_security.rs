@@ -334,14 +334,14 @@ impl PolicyRewriter<'_> {
     /// Analyses a policy's USING or WITH CHECK condition, which is stored as the internal view with the object id `id`.
     /// Tables in the condition's subqueries get their own policies applied.
     fn condition(&mut self, id: u32, table: u32, through: Option<u32>) -> Result<Expr> {
-        let gone = || Error::internal(format!("the condition {id} of a policy is missing"));
-        let view = self.names.catalog().relation(oid_of_relation(id)).ok_or_else(gone)?;
+        let missing_error = || Error::internal(format!("the condition {id} of a policy is missing"));
+        let view = self.names.catalog().relation(oid_of_relation(id)).ok_or_else(missing_error)?;
         let parsed =
-            parse(&format!("TABLE {}", qualified(INFORMATION_SCHEMA_NAME, &view.name)))?.pop().ok_or_else(gone)?;
+            parse(&format!("TABLE {}", qualified(INFORMATION_SCHEMA_NAME, &view.name)))?.pop().ok_or_else(missing_error)?;
         let query = rupg_analyze::analyze(&parsed.node, self.runtime, &Params::default())?;
         let mut query = crate::compat::wait_policy::restore(query, &parsed.node, self.names.catalog())?;
-        let definition = query.relations.pop().and_then(|view| view.subquery).ok_or_else(gone)?;
-        let mut condition = definition.filter.ok_or_else(gone)?;
+        let definition = query.relations.pop().and_then(|view| view.subquery).ok_or_else(missing_error)?;
+        let mut condition = definition.filter.ok_or_else(missing_error)?;
         // Skip the first two privilege entries: the internal view that stores the condition, and the policy's own
         // table.
         for mut perm in query.perms.into_iter().skip(2) {

@@ -146,13 +146,13 @@ impl AnalyzerCatalog {
             // key column, and each takes one oid.
             let before = if unique.primary { unique.columns.len() as u32 } else { 0 };
             self.catalog_mut().set_next_oid(unique.oid - before);
-            let of: Vec<String> = unique.columns.iter().map(|at| quoted(&columns[*at].name)).collect();
-            let (name, of) = (quoted(&unique.name), of.join(", "));
+            let key_columns: Vec<String> = unique.columns.iter().map(|at| quoted(&columns[*at].name)).collect();
+            let (name, key_columns) = (quoted(&unique.name), key_columns.join(", "));
             let kind = if unique.primary { "PRIMARY KEY" } else { "UNIQUE" };
             let deferral = if unique.deferrable { " DEFERRABLE" } else { "" };
             self.extend(&match unique.constraint {
-                true => format!("ALTER TABLE {table} ADD CONSTRAINT {name} {kind} ({of}){deferral}"),
-                false => format!("CREATE UNIQUE INDEX {name} ON {table} ({of})"),
+                true => format!("ALTER TABLE {table} ADD CONSTRAINT {name} {kind} ({key_columns}){deferral}"),
+                false => format!("CREATE UNIQUE INDEX {name} ON {table} ({key_columns})"),
             })?;
             self.set_index_collations(unique.oid, &[])?;
         }

@@ -102,12 +102,12 @@ impl AnalyzerCatalog {
         // Errors are ignored, because nothing in the new catalog can conflict with these objects.
         drop(catalog.create_language(language));
         catalog.set_next_oid(handler);
-        for (name, argument, gives) in [
+        for (name, argument, result_type) in [
             ("plpgsql_call_handler", None, oid::LANGUAGE_HANDLER),
             ("plpgsql_inline_handler", Some(oid::INTERNAL), oid::VOID),
             ("plpgsql_validator", Some(oid::OID), oid::VOID),
         ] {
-            let function = languages::function_in_c(name, "plpgsql", Vec::from_iter(argument), gives);
+            let function = languages::function_in_c(name, "plpgsql", Vec::from_iter(argument), result_type);
             drop(catalog.create_function(function, &[]));
         }
         catalog.set_next_oid(INFORMATION_SCHEMA);

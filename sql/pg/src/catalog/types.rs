@@ -141,10 +141,10 @@ pub fn learn(set: &Arc<TypeSet>, lookup: SessionLookup) {
     live.push(Arc::clone(set));
     // A dropped type stays in the registry until a new type in the same database takes its name, and no `TypeSet` that
     // is still in use contains the dropped type.
-    let taken = BTreeSet::from_iter(set.types.iter().filter_map(identity).map(|(_, name)| name));
+    let taken_names = BTreeSet::from_iter(set.types.iter().filter_map(identity).map(|(_, name)| name));
     registry.types.retain(|(database, session_type)| {
         let is_replaced =
-            *database == set.database && identity(session_type).is_some_and(|(_, name)| taken.contains(name));
+            *database == set.database && identity(session_type).is_some_and(|(_, name)| taken_names.contains(name));
         !set.contains(session_type) && (!is_replaced || live.iter().any(|other| other.contains(session_type)))
     });
     registry.types.extend(set.types.iter().map(|entry| (set.database, entry.clone())));

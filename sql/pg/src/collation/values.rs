@@ -47,7 +47,7 @@ impl Collator {
     /// Puts the sort key in hexadecimal digits and a blank before each text within a value. The results keep their
     /// type, and their bytes have the order of the collation. [`Collator::unprefixed`] restores the value.
     pub(crate) fn prefixed(self, value: &Value, form: TextForm) -> Value {
-        self.changed(value, form, &|collator, text, form| Value::Text(collator.with_prefix(text, form)), |of| of)
+        self.changed(value, form, &|collator, text, form| Value::Text(collator.with_prefix(text, form)), |type_oid| type_oid)
     }
 
     /// Undoes [`Collator::prefixed`].
@@ -57,7 +57,7 @@ impl Collator {
             TextForm::Jsonb => Value::Text(with_strings(text, |literal| format!("\"{}", rest(literal)))),
             _ => Value::Text(rest(text)),
         };
-        self.changed(value, form, &change, |of| of)
+        self.changed(value, form, &change, |type_oid| type_oid)
     }
 
     fn with_prefix(self, text: &str, form: TextForm) -> String {
@@ -87,14 +87,14 @@ impl Collator {
             }
             Value::Record(row) => {
                 let mut row = Record::clone(row);
-                for (at, (of, field)) in row.types.iter_mut().zip(&mut row.values).enumerate() {
+                for (at, (field_type, field)) in row.types.iter_mut().zip(&mut row.values).enumerate() {
                     let collator = match self.fields() {
                         Some(fields) => fields.get(at).copied().flatten(),
-                        None => Some(self).filter(|_| follows_database(*of)),
+                        None => Some(self).filter(|_| follows_database(*field_type)),
                     };
                     if let Some(collator) = collator {
-                        *field = collator.changed(field, TextForm::of(*of), change, changed_type);
-                        *of = changed_type(*of);
+                        *field = collator.changed(field, TextForm::of(*field_type), change, changed_type);
+                        *field_type = changed_type(*field_type);
                     }
                 }
                 Value::Record(Box::new(row))

@@ -43,7 +43,7 @@ pub(crate) fn wrap_forms(texts: Value, documents: Value) -> Value {
 fn has_forms(type_oid: u32, value: &Value) -> bool {
     match value {
         Value::Record(row) if type_oid == oid::ANYARRAY => row.values.len() > 1,
-        Value::Record(row) => row.types.iter().zip(&row.values).any(|(of, field)| has_forms(*of, field)),
+        Value::Record(row) => row.types.iter().zip(&row.values).any(|(field_type, field)| has_forms(*field_type, field)),
         Value::Array(array) => {
             let mut rows = array.values.iter().flatten().take_while(|item| matches!(item, Value::Record(_)));
             rows.any(|row| has_forms(oid::RECORD, row))
@@ -58,7 +58,7 @@ fn drop_texts(type_oid: u32, value: &mut Value) {
             row.types.remove(0);
             row.values.remove(0);
         }
-        Value::Record(row) => row.types.iter().zip(&mut row.values).for_each(|(of, field)| drop_texts(*of, field)),
+        Value::Record(row) => row.types.iter().zip(&mut row.values).for_each(|(field_type, field)| drop_texts(*field_type, field)),
         Value::Array(array) => array.values.iter_mut().flatten().for_each(|item| drop_texts(oid::RECORD, item)),
         _ => {}
     }
@@ -76,8 +76,8 @@ pub(crate) fn for_json(type_oid: u32, value: &Value) -> Cow<'_, Value> {
 /// Applies [`for_json`] to the arguments of a function, if the type of its `result` is `json` or `jsonb`.
 pub(crate) fn arguments_for<'a>(result: u32, types: &[u32], arguments: &'a [Value]) -> Cow<'a, [Value]> {
     let typed = || types.iter().zip(arguments);
-    if matches!(result, oid::JSON | oid::JSONB) && typed().any(|(of, value)| has_forms(*of, value)) {
-        return Cow::Owned(typed().map(|(of, value)| for_json(*of, value).into_owned()).collect());
+    if matches!(result, oid::JSON | oid::JSONB) && typed().any(|(value_type, value)| has_forms(*value_type, value)) {
+        return Cow::Owned(typed().map(|(value_type, value)| for_json(*value_type, value).into_owned()).collect());
     }
     Cow::Borrowed(arguments)
 }

@@ -31,7 +31,7 @@ pub(crate) fn arguments(
     // FlareDB may have appended an extra argument that carries the collation, so split it off.
     let (actual_types, added) = actual_types.split_at(function.argtypes.len().min(actual_types.len()));
     let actual_types =
-        Vec::from_iter(actual_types.iter().map(|of| if types::is_polymorphic(*of) { oid::UNKNOWN } else { *of }));
+        Vec::from_iter(actual_types.iter().map(|argument_type| if types::is_polymorphic(*argument_type) { oid::UNKNOWN } else { *argument_type }));
     let mut resolved = function.argtypes.clone();
     resolve_polymorphic(&actual_types, &mut resolved, oid::VOID)?;
     let mut values = values.to_vec();
@@ -51,9 +51,9 @@ pub(crate) fn arguments(
 /// arguments of the types `inputs`.
 pub(crate) fn parameters(function: &Function, inputs: &[u32]) -> Result<Vec<u32>> {
     let inputs = inputs.get(..function.argtypes.len()).unwrap_or(inputs);
-    let resolved = |(of, mode): (&u32, &u8)| match types::is_polymorphic(*of) && is_output(*mode) {
-        true => resolve_polymorphic(inputs, &mut function.argtypes.clone(), *of),
-        false => Ok(*of),
+    let resolved = |(argument_type, mode): (&u32, &u8)| match types::is_polymorphic(*argument_type) && is_output(*mode) {
+        true => resolve_polymorphic(inputs, &mut function.argtypes.clone(), *argument_type),
+        false => Ok(*argument_type),
     };
     function.allargtypes.iter().zip(&function.argmodes).map(resolved).collect()
 }
@@ -152,12 +152,12 @@ fn cast<'v>(
 
 fn check_castable(returned: &[u32], fields: &[Field]) -> Result<()> {
     let has_no_cast =
-        |(of, field): (&u32, &Field)| !rupg_analyze::can_coerce(&[*of], &[field.oid], Context::Assignment);
+        |(actual, field): (&u32, &Field)| !rupg_analyze::can_coerce(&[*actual], &[field.oid], Context::Assignment);
     let detail = if returned.len() != fields.len() {
         format!("Final statement returns too {} columns.", if returned.len() < fields.len() { "few" } else { "many" })
     } else if let Some(at) = returned.iter().zip(fields).position(has_no_cast) {
-        let [of, expected] = [returned[at], fields[at].oid].map(types::name);
-        format!("Final statement returns {of} instead of {expected} at column {}.", at + 1)
+        let [actual, expected] = [returned[at], fields[at].oid].map(types::name);
+        format!("Final statement returns {actual} instead of {expected} at column {}.", at + 1)
     } else {
         return Ok(());
     };

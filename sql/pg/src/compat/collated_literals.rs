@@ -66,7 +66,7 @@ fn literal_type(type_oid: u32, env: &dyn Env) -> Option<LiteralType> {
 pub(crate) fn types_in(statement: &Node, scope: &NameScope<'_>) -> LiteralTypes {
     let is_open = |number: i32| {
         let declared = usize::try_from(number - 1).ok().and_then(|at| scope.parameters.get(at));
-        declared.is_none_or(|of| matches!(*of, 0 | oid::UNKNOWN))
+        declared.is_none_or(|type_oid| matches!(*type_oid, 0 | oid::UNKNOWN))
     };
     let (mut trial, mut clauses) = (statement.clone(), Vec::new());
     each_node(&mut trial, &mut |node| {

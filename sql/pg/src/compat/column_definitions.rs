@@ -65,19 +65,19 @@ pub(crate) fn mismatch(returned: &[u32], expected: &[Field]) -> Option<usize> {
         Some((_, base)) if base.is_text => oid::TEXT_ARRAY,
         _ => type_oid,
     };
-    returned.iter().zip(expected).position(|(of, field)| *of != field.oid && plain(*of) != plain(field.oid))
+    returned.iter().zip(expected).position(|(actual, field)| *actual != field.oid && plain(*actual) != plain(field.oid))
 }
 
 /// Checks a row that a function returned against the call's column definition `list`. `returned` holds the row's field
 /// types. Fails with 42804 on a mismatch.
 pub(crate) fn check(returned: &[u32], list: &[Field]) -> Result<()> {
-    let fits = |(of, field): (&u32, &Field)| rupg_analyze::is_binary_coercible(*of, field.oid);
+    let fits = |(actual, field): (&u32, &Field)| rupg_analyze::is_binary_coercible(*actual, field.oid);
     let detail = if returned.len() != list.len() {
         let plural = if returned.len() == 1 { "" } else { "s" };
         format!("Returned row contains {} attribute{plural}, but query expects {}.", returned.len(), list.len())
     } else if let Some(at) = mismatch(returned, list).filter(|_| !returned.iter().zip(list).all(fits)) {
-        let [of, expected] = [returned[at], list[at].oid].map(types::name);
-        format!("Returned type {of} at ordinal position {}, but query expects {expected}.", at + 1)
+        let [actual, expected] = [returned[at], list[at].oid].map(types::name);
+        format!("Returned type {actual} at ordinal position {}, but query expects {expected}.", at + 1)
     } else {
         return Ok(());
     };

@@ -69,8 +69,8 @@ pub(crate) fn violation(type_oid: u32, value: &Value, session: &dyn Session) -> 
 /// Checks the nested domains in values, each given with its type.
 pub(crate) fn check_results<'a>(results: impl Iterator<Item = (u32, &'a Value)>, session: &dyn Session) -> Result<()> {
     results
-        .filter(|(of, _)| session.catalog().is_some_and(|catalog| has_constrained_part(*of, catalog)))
-        .try_for_each(|(of, value)| violation(of, value, session)?.map_or(Ok(()), Err))
+        .filter(|(result_type, _)| session.catalog().is_some_and(|catalog| has_constrained_part(*result_type, catalog)))
+        .try_for_each(|(result_type, value)| violation(result_type, value, session)?.map_or(Ok(()), Err))
 }
 
 /// Checks the domains nested in a literal, during analysis. A constraint that calls a user-defined function cannot run

@@ -11,7 +11,7 @@ use rupg_types::{Array, Value, oid};
 
 /// Hashes a partition key, given as (type, value) pairs. As in PostgreSQL, an enum hashes as its label's oid.
 pub(crate) fn hash(mut key: Vec<(u32, Value)>) -> Result<u64> {
-    key.iter_mut().for_each(|(of, value)| *of = hashed_type(*of, value));
+    key.iter_mut().for_each(|(key_type, value)| *key_type = hashed_type(*key_type, value));
     rupg_func::partition_hash(&key)
 }
 
@@ -19,14 +19,14 @@ pub(crate) fn hash(mut key: Vec<(u32, Value)>) -> Result<u64> {
 /// a value and the hash that a user-defined operator class has computed for it.
 pub(crate) fn hash_of_row(key: impl Iterator<Item = (u32, Value)>) -> Result<u64> {
     let mut hash = 0;
-    for (of, value) in key {
+    for (key_type, value) in key {
         let hashed = match value {
             Value::Null => continue,
-            Value::Record(pair) if of == oid::RECORD => match &pair.values[..] {
+            Value::Record(pair) if key_type == oid::RECORD => match &pair.values[..] {
                 [value, hash] if !value.is_null() => computed_hash(hash)?,
                 _ => continue,
             },
-            value => hash_of_value(of, value)?,
+            value => hash_of_value(key_type, value)?,
         };
         hash = rupg_func::hash_combine64(hash, hashed);
     }
@@ -47,7 +47,7 @@ pub(crate) fn computed_hash(result: &Value) -> Result<u64> {
 /// Returns the type to hash a value as: `oid` for an enum, and the base type for a domain. The field types of nested
 /// rows are replaced in the same way.
 fn hashed_type(type_oid: u32, value: &mut Value) -> u32 {
-    let (base_oid, is_enum) = (base_type(type_oid), |of| builtin::enum_labels(base_type(of)).is_some());
+    let (base_oid, is_enum) = (base_type(type_oid), |key_type| builtin::enum_labels(base_type(key_type)).is_some());
     match value {
         Value::Oid(_) if is_enum(base_oid) => return oid::OID,
         Value::Array(_) if is_enum(element(base_oid)) => return oid::OID_ARRAY,
@@ -55,7 +55,7 @@ fn hashed_type(type_oid: u32, value: &mut Value) -> u32 {
             array.values.iter_mut().flatten().for_each(|item| _ = hashed_type(element(base_oid), item))
         }
         Value::Record(row) => {
-            row.types.iter_mut().zip(&mut row.values).for_each(|(of, field)| *of = hashed_type(*of, field))
+            row.types.iter_mut().zip(&mut row.values).for_each(|(field_type, field)| *field_type = hashed_type(*field_type, field))
         }
         _ => {}
     }

@@ -95,9 +95,9 @@ pub(crate) fn with_folded(
         return body(arguments);
     }
     let (mut folded, mut is_changed) = (arguments.to_vec(), false);
-    for (value, of) in folded.iter_mut().zip(call.args) {
+    for (value, argument_type) in folded.iter_mut().zip(call.args) {
         let Value::Text(text) = value else { continue };
-        if *of == oid::JSON {
+        if *argument_type == oid::JSON {
             *text = without_unicode_escapes(text);
         }
         if rules == LetterRules::Turkic {

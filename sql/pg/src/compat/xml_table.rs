@@ -78,7 +78,7 @@ fn rewrite(table: &RangeTableFunc, tokens: &Tokens<'_>) -> Result<Edits> {
     }
     let arrays =
         [(namespaces, "text"), (columns.paths, "text"), (columns.keep_markup, "bool"), (columns.required, "text")];
-    let arrays = arrays.map(|(items, of)| format!("ARRAY[{}]::{of}[]", items.join(", "))).join(", ");
+    let arrays = arrays.map(|(items, type_name)| format!("ARRAY[{}]::{type_name}[]", items.join(", "))).join(", ");
     let subquery = format!(
         "{}(SELECT {} FROM pg_catalog.{NAME}(({rows})::text, {document}, {arrays}) \
          WITH ORDINALITY AS \"*row*\" (\"*cells*\", \"*number*\")){}",

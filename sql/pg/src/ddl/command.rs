@@ -101,17 +101,17 @@ fn domain_constraint(domain: ObjectReference, name: &Option<Str>) -> ObjectRefer
 
 /// Returns the existing object that a statement changes; `None` for CREATE.
 fn altered(node: &Node) -> Option<ObjectReference> {
-    let named = |kind: O, object: &Option<Node>| ObjectReference::of(kind, object.as_ref()?);
+    let reference = |kind: O, object: &Option<Node>| ObjectReference::of(kind, object.as_ref()?);
     match node {
         Node::AlterTableStmt(alter) => relation(&alter.relation),
         Node::AlterSeqStmt(alter) => relation(&alter.sequence),
         Node::RefreshMatViewStmt(refresh) => relation(&refresh.relation),
         Node::RenameStmt(rename) => renamed(rename),
-        Node::AlterObjectSchemaStmt(alter) => relation(&alter.relation).or(named(alter.objectType, &alter.object)),
-        Node::AlterOwnerStmt(alter) => named(alter.objectType, &alter.object),
-        Node::CommentStmt(comment) => named(comment.objtype, &comment.object),
-        Node::AlterFunctionStmt(alter) => named(alter.objtype, &alter.func.clone().map(Node::ObjectWithArgs)),
-        Node::AlterOperatorStmt(alter) => named(O::OBJECT_OPERATOR, &alter.opername.clone().map(Node::ObjectWithArgs)),
+        Node::AlterObjectSchemaStmt(alter) => relation(&alter.relation).or(reference(alter.objectType, &alter.object)),
+        Node::AlterOwnerStmt(alter) => reference(alter.objectType, &alter.object),
+        Node::CommentStmt(comment) => reference(comment.objtype, &comment.object),
+        Node::AlterFunctionStmt(alter) => reference(alter.objtype, &alter.func.clone().map(Node::ObjectWithArgs)),
+        Node::AlterOperatorStmt(alter) => reference(O::OBJECT_OPERATOR, &alter.opername.clone().map(Node::ObjectWithArgs)),
         Node::AlterEnumStmt(alter) => listed(O::OBJECT_TYPE, &alter.typeName),
         Node::AlterDomainStmt(alter) => listed(O::OBJECT_DOMAIN, &alter.typeName),
         Node::AlterCollationStmt(alter) => listed(O::OBJECT_COLLATION, &alter.collname),

@@ -164,10 +164,10 @@ impl LocaleOptions {
     /// options that do not go together, and as [`DatabaseLocale::check`] does.
     pub fn applied_to(&self, inherited: DatabaseLocale) -> Result<DatabaseLocale> {
         let invalid = |message: &str| Error::new(SqlState::INVALID_OBJECT_DEFINITION, message);
-        let named = |name: &str| {
+        let provider_named = |name: &str| {
             LocaleProvider::named(name).ok_or_else(|| invalid(&format!("unrecognized locale provider: {name}")))
         };
-        let provider = self.provider.as_deref().map(named).transpose()?;
+        let provider = self.provider.as_deref().map(provider_named).transpose()?;
         let is_icu = provider.map_or(inherited.icu.is_some(), |provider| provider == LocaleProvider::Icu);
         let icu = self.icu.clone().or(inherited.icu.filter(|_| is_icu));
         match (is_icu, &icu) {
@@ -232,8 +232,8 @@ mod tests {
 
     #[test]
     fn statements_are_read() {
-        let of = |text: &str| DatabaseStatement::of(&crate::parse(text).unwrap()[0]);
-        let read = |text: &str| of(text).unwrap();
+        let statement_of = |text: &str| DatabaseStatement::of(&crate::parse(text).unwrap()[0]);
+        let read = |text: &str| statement_of(text).unwrap();
         let create = "CREATE DATABASE \"My\" WITH OWNER = ann ENCODING 'UTF8' TEMPLATE template0 LC_COLLATE = 'C'";
         let some_text = |text: &str| Some(text.to_owned());
         let (template, encoding) = (some_text("template0"), some_text("UTF8"));
@@ -253,6 +253,6 @@ mod tests {
         let rename = DatabaseStatement::Rename { name: "a".into(), to: "b".into() };
         assert_eq!(read("alter database a rename to b"), Some(rename));
         assert_eq!(read("drop table d"), None);
-        assert!(of("create database d nonsense 1").is_err());
+        assert!(statement_of("create database d nonsense 1").is_err());
     }
 }

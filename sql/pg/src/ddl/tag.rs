@@ -89,19 +89,19 @@ pub struct DropOfNothing {
 impl DropOfNothing {
     /// Returns `None` for any other statement.
     pub fn of(parsed: &ParsedStatement) -> Option<Self> {
-        let named = |kind: &str, name: String| ObjectReference::new(kind, vec![name]);
+        let reference = |kind: &str, name: String| ObjectReference::new(kind, vec![name]);
         let (objects, if_exists) = match &parsed.node {
             Node::DropStmt(drop) => {
                 let names = drop.objects.iter().flatten();
                 (names.filter_map(|name| ObjectReference::of(drop.removeType, name)).collect(), drop.missing_ok)
             }
-            Node::DropTableSpaceStmt(drop) => (vec![named("tablespace", text(&drop.tablespacename))], drop.missing_ok),
+            Node::DropTableSpaceStmt(drop) => (vec![reference("tablespace", text(&drop.tablespacename))], drop.missing_ok),
             Node::DropUserMappingStmt(drop) => {
                 let role = match drop.user.as_deref().map(role_name) {
-                    Some(RoleName::Named(role)) if role != "public" => Some(named("role", role)),
+                    Some(RoleName::Named(role)) if role != "public" => Some(reference("role", role)),
                     _ => None,
                 };
-                (role.into_iter().chain([named("server", text(&drop.servername))]).collect(), drop.missing_ok)
+                (role.into_iter().chain([reference("server", text(&drop.servername))]).collect(), drop.missing_ok)
             }
             _ => return None,
         };

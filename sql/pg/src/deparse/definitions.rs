@@ -208,11 +208,11 @@ impl AnalyzerCatalog {
     pub fn shown_check(&self, table: u32, expr: &str, schemas: &[String]) -> Result<ShownExpression> {
         const NAME: &str = "shown";
         let (oid, mut names) = (oid_of(table), self.clone());
-        let gone = || Error::internal(format!("table {table} has gone"));
-        let (schema, name) = self.relation(oid).ok_or_else(gone)?;
+        let missing_error = || Error::internal(format!("table {table} has gone"));
+        let (schema, name) = self.relation(oid).ok_or_else(missing_error)?;
         names.make(&format!("ALTER TABLE {} ADD CONSTRAINT {NAME} CHECK ({expr})", qualified(schema, name)))?;
         let constraint = names.catalog().constraints_of(oid).find(|constraint| constraint.name == NAME);
-        let stored = constraint.and_then(|constraint| constraint.expr.clone()).ok_or_else(gone)?;
+        let stored = constraint.and_then(|constraint| constraint.expr.clone()).ok_or_else(missing_error)?;
         names.shown_expression(&stored, oid, schemas)
     }
 
@@ -298,7 +298,7 @@ impl AnalyzerCatalog {
         let output_name = |kind: u32, oid: u32| {
             Ok::<_, Error>(self.output(kind, &Value::Oid(oid), &session_snapshot)?.unwrap_or_default())
         };
-        let named = |oid: u32| {
+        let operator_name = |oid: u32| {
             let operator = self.catalog().operator(oid).map(|row| (row.namespace, row.name.as_str()));
             let operator = operator.or_else(|| builtin::operator_by_oid(oid).map(|row| (row.namespace, row.name)));
             let (schema, name) = operator.ok_or_else(|| Error::internal(format!("operator {oid} has gone")))?;
@@ -315,7 +315,7 @@ impl AnalyzerCatalog {
             }
             for (clause, oid) in [("COMMUTATOR", row.commutator), ("NEGATOR", row.negator)] {
                 if oid != 0 {
-                    clauses.push(format!("{clause} = OPERATOR({})", named(oid)?));
+                    clauses.push(format!("{clause} = OPERATOR({})", operator_name(oid)?));
                 }
             }
             for (clause, oid) in [("RESTRICT", row.restrict), ("JOIN", row.join)] {
@@ -325,14 +325,14 @@ impl AnalyzerCatalog {
             }
             clauses.extend(row.can_hash.then(|| "HASHES".to_owned()));
             clauses.extend(row.can_merge.then(|| "MERGES".to_owned()));
-            statements.push(format!("CREATE OPERATOR {} ({})", named(row.oid)?, clauses.join(", ")));
+            statements.push(format!("CREATE OPERATOR {} ({})", operator_name(row.oid)?, clauses.join(", ")));
         }
         Ok(statements)
     }
 
     /// Returns all comments. A table column is numbered by its 1-based position among the visible columns.
     pub fn comments(&self) -> impl Iterator<Item = (Address, &str)> {
-        self.catalog().descriptions().map(|(of, text)| (Address::of(of), text))
+        self.catalog().descriptions().map(|(subject, text)| (Address::of(subject), text))
     }
 
     /// Returns all rewrite rules on INSERT, UPDATE and DELETE.
@@ -392,7 +392,7 @@ impl AnalyzerCatalog {
                 view_query(&Runtime::naming(&session_snapshot, self), oids::oid_of_relation(id))
         {
             crate::extensions::base_type::retype(&mut query, self.catalog(), None);
-            columns.iter_mut().zip(&query.targets).for_each(|((_, of, _), target)| *of = target.expr.ty);
+            columns.iter_mut().zip(&query.targets).for_each(|((_, column_type, _), target)| *column_type = target.expr.ty);
         }
         columns
     }
@@ -446,32 +446,32 @@ impl AnalyzerCatalog {
 
     pub(super) fn shown_with(
         &self,
-        what: DefinitionFunction,
+        definition_function: DefinitionFunction,
         oid: u32,
         pretty: bool,
         session_snapshot: &SessionSnapshot,
     ) -> Result<Option<String>> {
-        if what == DefinitionFunction::View && !pretty {
+        if definition_function == DefinitionFunction::View && !pretty {
             return Ok(self.query_of_view(oid, self, session_snapshot)?.map(|query| format!("{query};")));
         }
-        let function = what as u32;
+        let function = definition_function as u32;
         let unknown = || Error::internal(format!("function {function} has no body"));
         let kernel = rupg_func::kernel(function).ok_or_else(unknown)?;
         let returns = builtin::proc_by_oid(function).ok_or_else(unknown)?.rettype;
         let names = Display::new(self, &session_snapshot.schemas).finish()?;
         let runtime = Runtime::naming(session_snapshot, &names);
-        if what == DefinitionFunction::Function {
+        if definition_function == DefinitionFunction::Function {
             types::use_types(session_types::of(&names, true));
         }
         let call = Call { session: &runtime, args: &[crate::oid::OID], ret: returns, variadic: false, want: None };
         let arguments = [Value::Oid(oid), Value::Bool(pretty)];
         let result = kernel(&call, if pretty { &arguments } else { &arguments[..1] });
         // The rupg library analyses a view again by itself, and then lacks some of a user's objects.
-        if what == DefinitionFunction::View && result.is_err() {
-            return self.shown_with(what, oid, false, session_snapshot);
+        if definition_function == DefinitionFunction::View && result.is_err() {
+            return self.shown_with(definition_function, oid, false, session_snapshot);
         }
         match result? {
-            Value::Text(text) if what == DefinitionFunction::View => {
+            Value::Text(text) if definition_function == DefinitionFunction::View => {
                 let plain = self.query_of_view(oid, self, session_snapshot)?.unwrap_or_default();
                 let text = self.completed_text(&text, Parentheses::of_format(pretty), &session_snapshot.schemas);
                 Ok(Some(pretty::corrected(&format!("{plain};"), &text)))
@@ -484,9 +484,9 @@ impl AnalyzerCatalog {
     /// Returns a policy's condition as `pg_get_expr` shows it. `id` is the id of the internal view that stores it.
     pub fn shown_condition(&self, id: u32, schemas: &[String]) -> Result<String> {
         let session_snapshot = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
-        let gone = || Error::internal(format!("the condition {id} of a policy is missing"));
+        let missing_error = || Error::internal(format!("the condition {id} of a policy is missing"));
         self.deparsed_condition(
-            self.stored_query(oids::oid_of_relation(id), &session_snapshot)?.ok_or_else(gone)?,
+            self.stored_query(oids::oid_of_relation(id), &session_snapshot)?.ok_or_else(missing_error)?,
             &session_snapshot,
         )
     }

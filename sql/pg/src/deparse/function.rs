@@ -97,17 +97,17 @@ impl AnalyzerCatalog {
     /// Runs `pg_get_functiondef` or `pg_get_function_sqlbody`.
     pub(super) fn shown_function(
         &self,
-        what: DefinitionFunction,
+        definition_function: DefinitionFunction,
         oid: u32,
         session_snapshot: &SessionSnapshot,
     ) -> Result<Option<String>> {
         let function = self.catalog().function(oid).filter(|candidate| candidate.src.is_empty());
         let Some((function, body)) = function.and_then(|function| Some((function, function.body.as_ref()?))) else {
-            return self.shown_with(what, oid, false, session_snapshot);
+            return self.shown_with(definition_function, oid, false, session_snapshot);
         };
         let tokens = Tokens::new(&body.text);
         let Some(begin) = atomic_start(&tokens) else {
-            return self.with_return_body(what, function, &tokens, session_snapshot);
+            return self.with_return_body(definition_function, function, &tokens, session_snapshot);
         };
         let deparser = StatementDeparser {
             names: self,
@@ -126,7 +126,7 @@ impl AnalyzerCatalog {
         }
         let frame = self
             .with_body(function, "SELECT")?
-            .shown_with(what, oid, false, session_snapshot)?
+            .shown_with(definition_function, oid, false, session_snapshot)?
             .ok_or_else(unsupported)?;
         let (head, rest) = frame.rsplit_once("BEGIN ATOMIC\n").ok_or_else(unsupported)?;
         Ok(Some(format!("{head}{text}{}", rest.split_once(";\n").ok_or_else(unsupported)?.1)))
@@ -135,15 +135,15 @@ impl AnalyzerCatalog {
     /// Like [`Self::shown_function`], for a RETURN body, which is shown on one line.
     fn with_return_body(
         &self,
-        what: DefinitionFunction,
+        definition_function: DefinitionFunction,
         function: &Function,
         tokens: &Tokens<'_>,
         session_snapshot: &SessionSnapshot,
     ) -> Result<Option<String>> {
         // The rupg library cannot print every body by itself, and then supplies only the text around it.
-        let deparsed = self.shown_with(what, function.oid, false, session_snapshot).or_else(|_| {
+        let deparsed = self.shown_with(definition_function, function.oid, false, session_snapshot).or_else(|_| {
             let frame = format!("{} RETURN NULL", source(tokens, 0..tokens.until(0, &["return"])));
-            self.with_definition(function, &frame)?.shown_with(what, function.oid, false, session_snapshot)
+            self.with_definition(function, &frame)?.shown_with(definition_function, function.oid, false, session_snapshot)
         })?;
         let runtime = Runtime::naming(session_snapshot, self);
         let (Some(deparsed), Some(SqlBody::Return(value))) =

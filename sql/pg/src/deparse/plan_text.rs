@@ -68,7 +68,7 @@ impl ExprPrinter<'_> {
             ExprKind::Array { elements, .. } => format!("ARRAY[{}]", self.list(elements, ", ")),
             ExprKind::Subscript(subscript) => self.subscript(subscript),
             ExprKind::FieldSelect(row, field) => format!("({}).{}", self.text(row), self.field_name(row.ty, *field)),
-            ExprKind::NamedArg(named) => format!("{} => {}", quoted(&named.name), self.text(&named.arg)),
+            ExprKind::NamedArg(named_arg) => format!("{} => {}", quoted(&named_arg.name), self.text(&named_arg.arg)),
             ExprKind::Agg(aggregate) => self.aggregate(aggregate),
             ExprKind::Window(window) => {
                 let arguments = if window.star { "*".to_owned() } else { self.list(&window.args, ", ") };

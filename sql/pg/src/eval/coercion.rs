@@ -11,8 +11,8 @@ use crate::{compat::version::pg15, functions::overrides};
 
 /// Compiles a cast between binary-compatible types. Only `integer` and the oid types need their [`Value`] converted.
 pub(super) fn relabel(node: Node, from: u32, to: u32) -> Node {
-    let holds_integers = |of| {
-        let base = base_type(of);
+    let holds_integers = |type_oid| {
+        let base = base_type(type_oid);
         base == oid::INT4
             || builtin::type_by_oid(base).is_some_and(|row| row.elem != 0 && base_type(row.elem) == oid::INT4)
     };

@@ -76,7 +76,7 @@ impl<'a> Compiler<'a> {
             // A domain check is evaluated over a row whose only column is the value.
             ExprKind::DomainValue => Ok(Node::Register(0)),
             ExprKind::Func(call) => self.call(call, expr.ty),
-            ExprKind::NamedArg(named) => self.compile(&named.arg),
+            ExprKind::NamedArg(named_arg) => self.compile(&named_arg.arg),
             &ExprKind::SqlValue(which) => Ok(Node::computation(move |scope| sql_value(which, scope.runtime()))),
             ExprKind::Relabel(operand, _) => self.compile(operand).map(|node| relabel(node, operand.ty, expr.ty)),
             ExprKind::CoerceViaIo(operand, _) => self.cast_via_text(operand, expr.ty),

@@ -43,7 +43,7 @@ pub(crate) fn append_subarray(stack: &mut Array<Value>, value: Value) -> Result<
     let Value::Array(array) = value else {
         return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "cannot accumulate null arrays"));
     };
-    let refuse = |what| Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, format!("cannot accumulate {what}")));
+    let refuse = |message| Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, format!("cannot accumulate {message}")));
     match stack.dims.split_first_mut() {
         Some((outer, inner)) if *inner == *array.dims => outer.len += 1,
         Some(_) => return refuse("arrays of different dimensionality"),

@@ -42,8 +42,8 @@ pub(super) fn substitute(type_oid: u32, value: &mut Value) -> Result<u32> {
             array.values.iter_mut().flatten().try_for_each(|item| substitute(element(base_oid), item).map(drop))?;
         }
         Value::Record(row) => {
-            for (of, field) in row.types.iter_mut().zip(&mut row.values) {
-                *of = substitute(*of, field)?;
+            for (field_type, field) in row.types.iter_mut().zip(&mut row.values) {
+                *field_type = substitute(*field_type, field)?;
             }
         }
         _ => {}

@@ -35,7 +35,7 @@ fn of_operator(name: &str, left: u32, right: u32) -> Option<FastPath> {
             return Some(FastPath::Comparison(accepts));
         }
     }
-    let widen = |of| if matches!(of, INT2 | INT4) { INT8 } else { of };
+    let widen = |type_oid| if matches!(type_oid, INT2 | INT4) { INT8 } else { type_oid };
     Some(FastPath::Binary(match (widen(left), name, widen(right)) {
         (INT8, "+", INT8) => |a, b, to| integer(a.as_i64()?.checked_add(b.as_i64()?)?, to),
         (INT8, "-", INT8) => |a, b, to| integer(a.as_i64()?.checked_sub(b.as_i64()?)?, to),
@@ -71,9 +71,9 @@ fn of_function(function: &ProcRow) -> Option<FastPath> {
 /// The functions that return a bound of an array. Their kernels would get a copy of the array, which makes a loop like
 /// `WHILE n <= array_length(a, 1)` quadratic.
 fn of_array_bound(function: &ProcRow) -> Option<FastPath> {
-    fn bound(array: &Value, number: &Value, of: fn(&ArrayDim) -> i32) -> Option<Value> {
+    fn bound(array: &Value, number: &Value, bound_of: fn(&ArrayDim) -> i32) -> Option<Value> {
         let Value::Array(array) = array else { return None };
-        array.dims.get(usize::try_from(number.as_i64()? - 1).ok()?).map(|dimension| Value::Int4(of(dimension)))
+        array.dims.get(usize::try_from(number.as_i64()? - 1).ok()?).map(|dimension| Value::Int4(bound_of(dimension)))
     }
     Some(FastPath::Binary(match function.name {
         "array_length" => |a, b, _| bound(a, b, |dimension| dimension.len),

@@ -220,8 +220,8 @@ impl Function {
             }
             Body::Comparison(kernel) => {
                 let (call, mut arguments) = (self.frame(runtime), arguments.to_vec());
-                for (of, argument) in self.types.iter().zip(&mut arguments) {
-                    container::substitute(*of, argument)?;
+                for (argument_type, argument) in self.types.iter().zip(&mut arguments) {
+                    container::substitute(*argument_type, argument)?;
                 }
                 kernel(&call, &arguments)
             }

@@ -32,10 +32,10 @@ const UNORDERED_TYPES: [u32; 14] = [
 /// off after that field, with the field itself set to NULL.
 pub fn incomparable_field(value: &Value) -> Option<(u32, Value)> {
     let Value::Record(row) = value else { return None };
-    row.types.iter().zip(&row.values).enumerate().find_map(|(at, (of, field))| {
-        let (of, start) = if is_unordered(*of) { (*of, Value::Null) } else { incomparable_field(field)? };
+    row.types.iter().zip(&row.values).enumerate().find_map(|(at, (field_type, field))| {
+        let (field_type, start) = if is_unordered(*field_type) { (*field_type, Value::Null) } else { incomparable_field(field)? };
         let values = row.values[..at].iter().cloned().chain([start]).collect();
-        Some((of, super::record_of(row.types[..=at].to_vec(), values)))
+        Some((field_type, super::record_of(row.types[..=at].to_vec(), values)))
     })
 }
 
@@ -80,7 +80,7 @@ impl RowShapes {
                     Some(_) => {}
                     None => self.0.push((place, row.types.clone())),
                 }
-                let mut fields = (1..).zip(row.types.iter().zip(&row.values)).filter(|(_, (of, _))| is_anonymous(**of));
+                let mut fields = (1..).zip(row.types.iter().zip(&row.values)).filter(|(_, (field_type, _))| is_anonymous(**field_type));
                 fields.all(|(at, (_, field))| {
                     self.agrees(place.wrapping_add(1).wrapping_mul(PLACES).wrapping_add(at), field)
                 })
@@ -112,12 +112,12 @@ pub fn row_fields(value: &Value, bytes: &mut Vec<u8>, fields: &mut Vec<RowField>
             array.values.iter().try_for_each(|item| row_fields(item.as_ref().unwrap_or(&Value::Null), bytes, fields))?
         }
         Value::Record(row) => {
-            for (column, (of, field)) in (1..).zip(row.types.iter().zip(&row.values)) {
-                fields.push(RowField { offset: bytes.len(), column, type_oid: *of });
-                if is_anonymous(*of) {
+            for (column, (field_type, field)) in (1..).zip(row.types.iter().zip(&row.values)) {
+                fields.push(RowField { offset: bytes.len(), column, type_oid: *field_type });
+                if is_anonymous(*field_type) {
                     row_fields(field, bytes, fields)?
                 } else {
-                    KeyEncoding::of(*of).item(field, bytes)?
+                    KeyEncoding::of(*field_type).item(field, bytes)?
                 }
             }
             fields.push(RowField { offset: bytes.len(), column: row.types.len() + 1, type_oid: 0 });

@@ -78,15 +78,15 @@ pub fn key_prefix(type_oid: u32, binary: &[u8]) -> Vec<u8> {
     }
     // The bytes may be the bound of an index scan rather than a stored value, so they need not be valid for a domain or
     // for `cidr`. Decode them as the domain's base type or as `inet`, which accept more values.
-    let of = match rupg_func::base_type(type_oid) {
+    let base_oid = match rupg_func::base_type(type_oid) {
         oid::CIDR => oid::INET,
         base => base,
     };
     let value = DEFAULT_SNAPSHOT
-        .with(|session_snapshot| io::receive(of, -1, binary, session_snapshot))
+        .with(|session_snapshot| io::receive(base_oid, -1, binary, session_snapshot))
         .ok()
         .filter(has_stable_fields);
-    value.and_then(|value| stored_sort_key(of, &value).ok()).unwrap_or_default()
+    value.and_then(|value| stored_sort_key(base_oid, &value).ok()).unwrap_or_default()
 }
 
 fn has_stable_fields(value: &Value) -> bool {
@@ -112,7 +112,7 @@ pub fn has_prefix_order(type_oid: u32, runtime: &Runtime<'_>) -> bool {
     if row.kind == b'c' {
         let fields = rupg_analyze::row_type_fields(runtime, base_oid);
         // A dropped attribute has the type 0.
-        return fields.is_some_and(|all| all.iter().all(|(_, of, _)| *of == 0 || has_prefix_order(*of, runtime)));
+        return fields.is_some_and(|all| all.iter().all(|(_, field_type, _)| *field_type == 0 || has_prefix_order(*field_type, runtime)));
     }
     let inner = builtin::range_subtype(base_oid).or_else(|| builtin::multirange_range(base_oid)).unwrap_or(row.elem);
     inner == 0 || has_prefix_order(inner, runtime)
@@ -176,8 +176,8 @@ impl KeyEncoding {
             Value::Inet(address) => inet(address, out),
             Value::Array(array) => self.array(array, out)?,
             Value::Record(row) => {
-                for (of, field) in row.types.iter().zip(&row.values) {
-                    KeyEncoding::of(*of).item(field, out)?;
+                for (field_type, field) in row.types.iter().zip(&row.values) {
+                    KeyEncoding::of(*field_type).item(field, out)?;
                 }
                 out.push(END);
             }
@@ -197,7 +197,7 @@ impl KeyEncoding {
         match self {
             KeyEncoding::BlankPadded => string(text.trim_end_matches(' ').as_bytes(), out),
             KeyEncoding::Jsonb => jsonb(text, out)?,
-            KeyEncoding::Extension(of) if let Some(base) = base_type::exactly(of) => {
+            KeyEncoding::Extension(type_oid) if let Some(base) = base_type::exactly(type_oid) => {
                 string((base.sort_key)(text)?.as_bytes(), out)
             }
             _ => string(text.as_bytes(), out),
@@ -377,12 +377,12 @@ mod tests {
             (oid::INET, "128.0.0.1/2", "2002010080000001"),
             (oid::JSONB, "{\"a\": true}", "050a01016100000301"),
         ];
-        for (of, text, expected) in examples {
-            let key = stored_sort_key(of, &crate::io::input(of, -1, text, &crate::SessionSnapshot::default()).unwrap())
+        for (type_oid, text, expected) in examples {
+            let key = stored_sort_key(type_oid, &crate::io::input(type_oid, -1, text, &crate::SessionSnapshot::default()).unwrap())
                 .unwrap();
-            assert!(has_stored_sort_key(of));
-            let binary = io::send(of, &io::input(of, -1, text, &SessionSnapshot::default()).unwrap()).unwrap();
-            assert_eq!(key_prefix(of, &binary), key, "{text}");
+            assert!(has_stored_sort_key(type_oid));
+            let binary = io::send(type_oid, &io::input(type_oid, -1, text, &SessionSnapshot::default()).unwrap()).unwrap();
+            assert_eq!(key_prefix(type_oid, &binary), key, "{text}");
             assert_eq!(String::from_iter(key.iter().map(|byte| format!("{byte:02x}"))), expected, "{text}");
         }
     }

@@ -72,11 +72,11 @@ impl SortOrder {
     /// Returns a `SortOrder` whose key encoding can replace the `=` operator implemented by `function`: two values are
     /// equal exactly if their encoded keys are. Returns `None` if there is no such order.
     pub fn for_equality(function: u32, left: u32, right: u32) -> Option<Self> {
-        let family = |of| match of {
+        let family = |type_oid| match type_oid {
             oid::INT2 | oid::INT4 => oid::INT8,
             oid::FLOAT4 => oid::FLOAT8,
             oid::NAME => oid::TEXT,
-            _ => of,
+            _ => type_oid,
         };
         let operator =
             builtin::operators_named("=").find(|row| row.code == function && (row.can_hash || row.can_merge))?;
@@ -153,8 +153,8 @@ impl SortOrder {
 
     /// Compares two values. Returns `Less` if `left` sorts first.
     pub fn compare(&self, left: &Value, right: &Value, runtime: &Runtime<'_>) -> Result<Ordering> {
-        if let Some((function, of)) = self.precedes.filter(|_| !left.is_null() && !right.is_null()) {
-            let precedes = Function::new(function, vec![of; 2], oid::BOOL, runtime)?;
+        if let Some((function, operand_type)) = self.precedes.filter(|_| !left.is_null() && !right.is_null()) {
+            let precedes = Function::new(function, vec![operand_type; 2], oid::BOOL, runtime)?;
             return Ok(precedes.test(right, left, runtime)?.cmp(&precedes.test(left, right, runtime)?));
         }
         if self.encoding == KeyEncoding::Plain

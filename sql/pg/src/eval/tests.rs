@@ -128,11 +128,11 @@ fn values_and_errors_equal_those_of_rupg() {
 fn keys_compare_as_the_operators_do() {
     with_runtime(|runtime| {
         for (name, _) in SAMPLES {
-            let (of, values) = samples(name, runtime);
-            let precedes = analyze("$1 < $2 OR ($1 IS NOT NULL AND $2 IS NULL)", vec![of; 2], runtime);
+            let (type_oid, values) = samples(name, runtime);
+            let precedes = analyze("$1 < $2 OR ($1 IS NOT NULL AND $2 IS NULL)", vec![type_oid; 2], runtime);
             for (left, right) in values.iter().flat_map(|left| values.iter().map(move |right| (left, right))) {
                 let is_less = by_rupg(&precedes, &[left.clone(), right.clone()], runtime).unwrap() == Value::Bool(true);
-                let mut order = SortOrder::ascending(of);
+                let mut order = SortOrder::ascending(type_oid);
                 for (first, second) in [(left, right), (right, left)] {
                     let (mut low, mut high) = (Vec::new(), Vec::new());
                     order.encode(first, runtime, &mut low).and(order.encode(second, runtime, &mut high)).unwrap();

@@ -78,7 +78,7 @@ pub(super) fn variant(base: &'static BaseType, rules: LetterRules) -> &'static B
 
 /// Returns the rules of the [`variant`] that a function's first argument has.
 fn rules_of(call: &Call<'_>) -> LetterRules {
-    match call.args.first().and_then(|of| base_type::within(*of)) {
+    match call.args.first().and_then(|argument_type| base_type::within(*argument_type)) {
         Some((_, base)) if std::ptr::eq(base, &ASCII_TYPE) => LetterRules::Ascii,
         Some((_, base)) if std::ptr::eq(base, &TURKIC_TYPE) => LetterRules::Turkic,
         _ => LetterRules::Unicode,

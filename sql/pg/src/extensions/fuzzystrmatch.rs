@@ -91,13 +91,13 @@ mod tests {
 
     #[test]
     fn words_are_as_far_apart_as_in_postgresql() {
-        let of = |from: &str, to: &str, costs, most| {
+        let distance_of = |from: &str, to: &str, costs, most| {
             distance(&[Value::text(from), Value::text(to)], costs, most).unwrap().as_i64().unwrap()
         };
-        assert_eq!(of("GUMBO", "GAMBOL", [1; 3], None), 2);
-        assert_eq!(of("GUMBO", "GAMBOL", [2, 1, 1], None), 3);
-        assert_eq!(of("extensive", "exhaustive", [1; 3], Some(2)), 3);
-        assert_eq!(of("extensive", "exhaustive", [1; 3], Some(4)), 4);
+        assert_eq!(distance_of("GUMBO", "GAMBOL", [1; 3], None), 2);
+        assert_eq!(distance_of("GUMBO", "GAMBOL", [2, 1, 1], None), 3);
+        assert_eq!(distance_of("extensive", "exhaustive", [1; 3], Some(2)), 3);
+        assert_eq!(distance_of("extensive", "exhaustive", [1; 3], Some(4)), 4);
         assert_eq!(["Anne", "Andrew", "hello world!", "12"].map(soundex), ["A500", "A536", "H464", ""]);
     }
 }

@@ -316,8 +316,8 @@ fn json(arguments: &[Value], result_type: u32, loose: bool) -> Result<Value> {
 /// Returns the first argument as a row, with the name and type modifier of each field. NULL yields a row of NULLs.
 /// Fails with 42804 for a non-row.
 fn row(call: &Call<'_>, arguments: &[Value]) -> Result<(Record, Vec<(String, i32)>)> {
-    let of = call.args.first().and_then(|of| builtin::type_by_oid(rupg_func::base_type(*of)));
-    let relation = of.and_then(|of| call.session.catalog()?.relation(of.relid));
+    let type_row = call.args.first().and_then(|argument_type| builtin::type_by_oid(rupg_func::base_type(*argument_type)));
+    let relation = type_row.and_then(|type_row| call.session.catalog()?.relation(type_row.relid));
     let columns: Vec<_> =
         relation.iter().flat_map(|relation| &relation.columns).filter(|column| !column.dropped).collect();
     let record = match (arguments.first(), relation) {
@@ -335,9 +335,9 @@ fn row(call: &Call<'_>, arguments: &[Value]) -> Result<(Record, Vec<(String, i32
 
 fn from_record(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let ((record, fields), mut pairs) = (row(call, arguments)?, Pairs::default());
-    for ((of, value), (name, _)) in record.types.iter().zip(&record.values).zip(fields) {
-        let (mut out, value) = (Vec::new(), object_names::printable(*of, value, call.session));
-        let output = (!value.is_null()).then(|| rupg_func::output(*of, &value, call.session, &mut out)).transpose()?;
+    for ((field_type, value), (name, _)) in record.types.iter().zip(&record.values).zip(fields) {
+        let (mut out, value) = (Vec::new(), object_names::printable(*field_type, value, call.session));
+        let output = (!value.is_null()).then(|| rupg_func::output(*field_type, &value, call.session, &mut out)).transpose()?;
         pairs.add(name, output.map(|()| String::from_utf8_lossy(&out).into_owned()));
     }
     Ok(pairs.value())
@@ -348,10 +348,10 @@ fn populate_record(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     if arguments.iter().all(Value::is_null) {
         return Ok(Value::Null);
     }
-    for ((of, value), (name, type_mod)) in record.types.iter().zip(&mut record.values).zip(fields) {
+    for ((field_type, value), (name, type_mod)) in record.types.iter().zip(&mut record.values).zip(fields) {
         let Some(new) = pairs.get(&name) else { continue };
-        *value = new.map_or(Ok(Value::Null), |new| forms::input(*of, new, type_mod, call.session))?;
-        call.session.input_checks(*of, value)?.map_or(Ok(()), Err)?;
+        *value = new.map_or(Ok(Value::Null), |new| forms::input(*field_type, new, type_mod, call.session))?;
+        call.session.input_checks(*field_type, value)?.map_or(Ok(()), Err)?;
     }
     Ok(Value::Record(Box::new(record)))
 }

@@ -196,17 +196,17 @@ impl Statement {
     /// Converts a parsed statement, or returns `None` if it is not about an extension. Fails with 0A000 for unsupported
     /// forms.
     pub fn of(parsed: &ParsedStatement) -> Result<Option<Self>> {
-        let named = |name: &Option<rupg_sql::nodes::Str>| name.as_deref().unwrap_or_default().to_owned();
+        let text_of = |name: &Option<rupg_sql::nodes::Str>| name.as_deref().unwrap_or_default().to_owned();
         Ok(Some(match &parsed.node {
             Node::CreateExtensionStmt(create) => Statement::Create(CreateExtension {
-                name: named(&create.extname),
+                name: text_of(&create.extname),
                 if_not_exists: create.if_not_exists,
                 schema: option_word(&create.options, "schema"),
                 version: option_word(&create.options, "new_version"),
             }),
             Node::AlterExtensionStmt(alter) => {
                 let AlterExtensionStmt { extname, options } = &**alter;
-                Statement::Update { name: named(extname), version: option_word(options, "new_version") }
+                Statement::Update { name: text_of(extname), version: option_word(options, "new_version") }
             }
             Node::DropStmt(drop) if drop.removeType == ObjectType::OBJECT_EXTENSION => {
                 let name = |node: &Node| if let Node::String(name) = node { Some(name.to_string()) } else { None };
@@ -263,8 +263,8 @@ pub(crate) fn linked(node: &Node) -> Option<LinkedMember> {
     let Node::CreateFunctionStmt(create) = node else { return None };
     let mut create = create.clone();
     let (mut found, mut is_c) = (None, false);
-    let named = create.funcname.iter().flatten().next_back();
-    let name = if let Some(Node::String(name)) = named { name.to_string() } else { return None };
+    let last_name = create.funcname.iter().flatten().next_back();
+    let name = if let Some(Node::String(name)) = last_name { name.to_string() } else { return None };
     for option in create.options.iter_mut().flatten() {
         let Node::DefElem(option) = option else { continue };
         match (option.defname.as_deref(), &mut option.arg) {
@@ -358,7 +358,7 @@ fn computed(symbol: &str, call: &Call<'_>, arguments: &[Value]) -> Result<Value>
     }
     let distance = distance(symbol).ok_or_else(|| not_yet(&format!("the function {symbol}")))?;
     let sent =
-        call.args.iter().zip(arguments).map(|(of, value)| Ok(base_type::forms::sendable(*of, value)?.into_owned()));
+        call.args.iter().zip(arguments).map(|(argument_type, value)| Ok(base_type::forms::sendable(*argument_type, value)?.into_owned()));
     let sent = sent.collect::<Result<Vec<_>>>()?;
     distance(bytes(&sent, 0), bytes(&sent, 1)).map(Value::Float8)
 }

@@ -20,7 +20,7 @@ const ALIAS_ARRAYS: [u32; 3] = [oid::REGCLASS_ARRAY, oid::REGOPERATOR_ARRAY, oid
 
 /// Returns `of` if it is one of the three types, or its base type if it is a domain over one.
 pub(crate) fn alias_type(type_oid: u32) -> Option<u32> {
-    Some(if type_oid < FIRST_NORMAL_OID { type_oid } else { base_type(type_oid) }).filter(|of| ALIASES.contains(of))
+    Some(if type_oid < FIRST_NORMAL_OID { type_oid } else { base_type(type_oid) }).filter(|inner_type| ALIASES.contains(inner_type))
 }
 
 /// Returns whether a value of the type `of` is of one of the three types, or has one as an element or a field.
@@ -33,7 +33,7 @@ pub(crate) fn occur_in_type(type_oid: u32, catalog: Option<&Catalog>) -> bool {
         catalog.and_then(|catalog| catalog.relation(row.relation)).into_iter().flat_map(|relation| &relation.columns);
     let fields = columns.filter(|column| !column.dropped).map(|column| column.ty);
     let mut inner = fields.chain([row.element]).chain(row.domain.as_ref().map(|domain| domain.base));
-    inner.any(|of| occur_in_type(of, catalog))
+    inner.any(|inner_type| occur_in_type(inner_type, catalog))
 }
 
 /// Returns whether `value` is an oid of one of the three types, or has one as an element or a field.
@@ -48,7 +48,7 @@ pub(crate) fn occur_in(type_oid: u32, value: &Value) -> bool {
             let mut items = items.take_while(|item| matches!(item, Value::Oid(_) | Value::Record(_) | Value::Array(_)));
             items.any(|item| occur_in(element(base_type(type_oid)), item))
         }
-        Value::Record(row) => row.types.iter().zip(&row.values).any(|(of, field)| occur_in(*of, field)),
+        Value::Record(row) => row.types.iter().zip(&row.values).any(|(field_type, field)| occur_in(*field_type, field)),
         _ => false,
     }
 }
@@ -57,7 +57,7 @@ pub(crate) fn occur_in(type_oid: u32, value: &Value) -> bool {
 pub(crate) fn input(type_oid: u32, text: &str, parsed: Result<Value>, session: &dyn Session) -> Result<Value> {
     match alias_type(type_oid) {
         Some(oid::REGCLASS) => regclass::input(text, parsed, session),
-        Some(of) => regoperator::input(of, text, parsed, session),
+        Some(alias_oid) => regoperator::input(alias_oid, text, parsed, session),
         None => parsed,
     }
 }
@@ -77,16 +77,16 @@ pub(crate) fn printable<'v>(type_oid: u32, value: &'v Value, session: &dyn Sessi
 /// Applies [`printable`] to the arguments of a call. Returns `None` if they contain no value of the three types.
 pub(crate) fn printable_arguments(types: &[u32], arguments: &[Value], session: &dyn Session) -> Option<Vec<Value>> {
     let typed = || types.iter().zip(arguments);
-    let changed = typed().map(|(of, value)| printable(*of, value, session).into_owned());
-    typed().any(|(of, value)| occur_in(*of, value)).then(|| changed.collect())
+    let changed = typed().map(|(value_type, value)| printable(*value_type, value, session).into_owned());
+    typed().any(|(value_type, value)| occur_in(*value_type, value)).then(|| changed.collect())
 }
 
 fn substitute(type_oid: u32, value: &mut Value, session: &dyn Session) {
     match value {
         Value::Oid(object) => {
-            let name = alias_type(type_oid).and_then(|of| match of {
+            let name = alias_type(type_oid).and_then(|alias_oid| match alias_oid {
                 oid::REGCLASS => regclass::output(*object, session),
-                _ => regoperator::output(of, *object, session),
+                _ => regoperator::output(alias_oid, *object, session),
             });
             let row_type = || regclass::row_type_name(*object, session).filter(|_| type_oid == oid::REGTYPE);
             if let Some(name) = name.or_else(row_type) {
@@ -94,11 +94,11 @@ fn substitute(type_oid: u32, value: &mut Value, session: &dyn Session) {
             }
         }
         Value::Array(array) => {
-            let of = element(base_type(type_oid));
-            array.values.iter_mut().flatten().for_each(|item| substitute(of, item, session));
+            let element_type = element(base_type(type_oid));
+            array.values.iter_mut().flatten().for_each(|item| substitute(element_type, item, session));
         }
         Value::Record(row) => {
-            row.types.iter().zip(&mut row.values).for_each(|(of, field)| substitute(*of, field, session));
+            row.types.iter().zip(&mut row.values).for_each(|(field_type, field)| substitute(*field_type, field, session));
         }
         _ => {}
     }

@@ -260,7 +260,7 @@ mod tests {
 
     #[test]
     fn texts_are_as_alike_as_in_postgresql() {
-        let of = |one: &str, other: &str| {
+        let similarity_of = |one: &str, other: &str| {
             let (arguments, rules) = ([Value::text(one), Value::text(other)], LetterRules::Unicode);
             [
                 similarity(rules, &arguments),
@@ -268,10 +268,10 @@ mod tests {
                 of_words(rules, &arguments, true, false),
             ]
         };
-        assert_eq!(of("word", "two words"), [0.363_636_37, 0.8, 0.571_428_6]);
-        assert_eq!(of("", "a"), [0.0; 3]);
+        assert_eq!(similarity_of("word", "two words"), [0.363_636_37, 0.8, 0.571_428_6]);
+        assert_eq!(similarity_of("", "a"), [0.0; 3]);
         let texts: Vec<String> = set("Cat 9é", LetterRules::Unicode).into_iter().map(format_trigram).collect();
         assert_eq!(texts, ["0xb8ca58", "0xcc9b12", "  9", "  c", " ca", "at ", "cat"]);
-        assert_eq!(of("жук", "жуки бегут")[1], 0.75);
+        assert_eq!(similarity_of("жук", "жуки бегут")[1], 0.75);
     }
 }

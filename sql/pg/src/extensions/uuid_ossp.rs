@@ -100,12 +100,12 @@ mod tests {
 
     #[test]
     fn names_give_the_uuids_of_postgresql() {
-        let of = |version| match name_based_uuid(&[namespace(0x10), Value::text("www.example.com")], version).unwrap() {
+        let uuid_of = |version| match name_based_uuid(&[namespace(0x10), Value::text("www.example.com")], version).unwrap() {
             Value::Uuid(bytes) => bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>(),
             _ => String::new(),
         };
-        assert_eq!(of(3), "5df418813aed351588a72f4a814cf09e");
-        assert_eq!(of(5), "2ed6657de927568b95e12665a8aea6a2");
+        assert_eq!(uuid_of(3), "5df418813aed351588a72f4a814cf09e");
+        assert_eq!(uuid_of(5), "2ed6657de927568b95e12665a8aea6a2");
         let [one, other] = [0, 0].map(|now| of_time(now, node()));
         assert_ne!(one, other);
         let Value::Uuid(bytes) = one else { panic!() };

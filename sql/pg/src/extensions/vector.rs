@@ -216,8 +216,8 @@ impl Precision {
         let mut out = Vec::with_capacity(elements.len() * ELEMENT_TEXT_BYTES);
         for element in elements {
             if !element.is_finite() {
-                let what = if element.is_nan() { "NaN" } else { "infinite value" };
-                return Err(bad_data(format!("{what} not allowed in {name}")));
+                let problem = if element.is_nan() { "NaN" } else { "infinite value" };
+                return Err(bad_data(format!("{problem} not allowed in {name}")));
             }
             let rounded = self.round(*element);
             if rounded.is_infinite() {
@@ -328,8 +328,8 @@ fn value(call: &Call<'_>, elements: impl IntoIterator<Item = f32>) -> Result<Val
 /// Decodes the binary format of either type. Its length tells the precision.
 pub(super) fn decode(bytes: &[u8]) -> Result<(Precision, Vec<f32>)> {
     let count = usize::try_from(Recv::new(bytes).i16()?).unwrap_or_default();
-    let of = if bytes.len() == size_of::<u32>() + count * Half.element_bytes() { Half } else { Single };
-    Ok((of, of.receive(&mut Recv::new(bytes))?))
+    let precision = if bytes.len() == size_of::<u32>() + count * Half.element_bytes() { Half } else { Single };
+    Ok((precision, precision.receive(&mut Recv::new(bytes))?))
 }
 
 /// Decodes the operands of a distance. A `vector` is cast to `halfvec` if the other operand has that type.
@@ -338,7 +338,7 @@ fn received(left: &[u8], right: &[u8]) -> Result<Pair> {
     match (decode(left)?, decode(right)?) {
         ((Half, left), (Single, right)) => Half.paired(left, halved(&right)?),
         ((Single, left), (Half, right)) => Half.paired(halved(&left)?, right),
-        ((of, left), (_, right)) => of.paired(left, right),
+        ((precision, left), (_, right)) => precision.paired(left, right),
     }
 }
 

@@ -145,19 +145,19 @@ impl VectorIndex {
         let mut options = [DEFAULT_LINKS, DEFAULT_BUILD_BREADTH, if method == "hnsw" { 0 } else { DEFAULT_LISTS }];
         read_options(clauses, &mut options)?;
         let [links, build_breadth, lists] = options;
-        let (of, metric) = operator_class(clauses, VectorType::of(type_oid), type_name)?;
+        let (vector_type, metric) = operator_class(clauses, VectorType::of(type_oid), type_name)?;
         if type_oid == oid::VARBIT {
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("type not supported for {method} index")));
         }
         let dimensions = u32::try_from(type_mod).map_err(|_| invalid("column does not have dimensions"))?;
-        if dimensions > of.max_dimensions() {
-            let message = format!("column cannot have more than {} dimensions for {method} index", of.max_dimensions());
+        if dimensions > vector_type.max_dimensions() {
+            let message = format!("column cannot have more than {} dimensions for {method} index", vector_type.max_dimensions());
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
         if build_breadth < 2 * links {
             return Err(invalid("ef_construction must be greater than or equal to 2 * m"));
         }
-        Ok(VectorIndex { of, metric, dimensions, links, build_breadth, lists })
+        Ok(VectorIndex { of: vector_type, metric, dimensions, links, build_breadth, lists })
     }
 
     /// Encodes the definition for the stores.
@@ -169,12 +169,12 @@ impl VectorIndex {
     /// Decodes the result of [`VectorIndex::encode`]. Returns `None` for anything else.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let words = <[[u8; 4]; 6]>::try_from(bytes.as_chunks::<4>().0).ok()?;
-        let [of, metric, dimensions, links, build_breadth, lists] = words.map(u32::from_be_bytes);
-        let (of, metric) = (*TYPES.get(of as usize)?, *METRICS.get(metric as usize)?);
-        let is_valid = (1..=of.max_dimensions()).contains(&dimensions)
+        let [vector_type, metric, dimensions, links, build_breadth, lists] = words.map(u32::from_be_bytes);
+        let (vector_type, metric) = (*TYPES.get(vector_type as usize)?, *METRICS.get(metric as usize)?);
+        let is_valid = (1..=vector_type.max_dimensions()).contains(&dimensions)
             && LINKS.contains(&links)
             && BUILD_BREADTHS.contains(&build_breadth);
-        is_valid.then_some(VectorIndex { of, metric, dimensions, links, build_breadth, lists })
+        is_valid.then_some(VectorIndex { of: vector_type, metric, dimensions, links, build_breadth, lists })
     }
 
     /// Returns whether the index orders by the distance from a query of this type. The distance of a `vector` from a
@@ -263,12 +263,12 @@ fn operator_class(
             return Err(undefined(format!("data type {type_name} has no default operator class")).with_hint(hint));
         }
     };
-    let exists = |(of, metric): &(VectorType, Metric)| {
-        (*of == VectorType::Bit) == matches!(metric, Metric::Hamming | Metric::Jaccard)
+    let exists = |(vector_type, metric): &(VectorType, Metric)| {
+        (*vector_type == VectorType::Bit) == matches!(metric, Metric::Hamming | Metric::Jaccard)
             && (method == "hnsw" || !matches!(metric, Metric::L1 | Metric::Jaccard))
     };
-    let mut all = TYPES.into_iter().flat_map(|of| METRICS.map(|metric| (of, metric))).filter(exists);
-    match all.find(|(of, metric)| format!("{}_{}_ops", of.name(), metric.names().0) == name) {
+    let mut all = TYPES.into_iter().flat_map(|vector_type| METRICS.map(|metric| (vector_type, metric))).filter(exists);
+    match all.find(|(vector_type, metric)| format!("{}_{}_ops", vector_type.name(), metric.names().0) == name) {
         Some(found) if Some(found.0) == vector_type => Ok(found),
         Some(_) => {
             let message = format!("operator class \"{name}\" does not accept data type {type_name}");

@@ -78,17 +78,17 @@ fn is_stored(expr: &Expr, query: &Query) -> bool {
 
 /// Implements `pg_column_size` for a computed value.
 pub(crate) fn of_computed(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    measure(call, arguments, |of, value| size(type_of(of)?, value))
+    measure(call, arguments, |argument_type, value| size(type_of(argument_type)?, value))
 }
 
 /// Implements `pg_column_size` for a column of a table.
 pub(crate) fn of_stored(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    measure(call, arguments, |of, value| append_field(0, of, value))
+    measure(call, arguments, |argument_type, value| append_field(0, argument_type, value))
 }
 
 fn measure(call: &Call<'_>, arguments: &[Value], size: fn(u32, &Value) -> Result<usize>) -> Result<Value> {
     match (call.args, arguments) {
-        ([of], [value]) if !value.is_null() => Ok(Value::Int4(size(*of, value)?.try_into().unwrap_or(i32::MAX))),
+        ([argument_type], [value]) if !value.is_null() => Ok(Value::Int4(size(*argument_type, value)?.try_into().unwrap_or(i32::MAX))),
         _ => Ok(Value::Null),
     }
 }
@@ -117,10 +117,10 @@ fn append_field(offset: usize, type_oid: u32, value: &Value) -> Result<usize> {
     if value.is_null() {
         return Ok(offset);
     }
-    let of = type_of(type_oid)?;
-    let size = size(of, value)?;
-    let is_short = of.len == -1 && of.storage != b'p' && size - HEADER < MAX_SHORT;
-    Ok(if is_short { offset + size - HEADER + 1 } else { offset.next_multiple_of(alignment(of)) + size })
+    let type_row = type_of(type_oid)?;
+    let size = size(type_row, value)?;
+    let is_short = type_row.len == -1 && type_row.storage != b'p' && size - HEADER < MAX_SHORT;
+    Ok(if is_short { offset + size - HEADER + 1 } else { offset.next_multiple_of(alignment(type_row)) + size })
 }
 
 /// Returns the size of a value that is not NULL, with a header of 4 bytes if its length varies.
@@ -147,7 +147,7 @@ fn size(type_row: &TypeRow, value: &Value) -> Result<usize> {
             let bitmap = if row.values.iter().any(Value::is_null) { row.values.len().div_ceil(8) } else { 0 };
             let mut fields = row.types.iter().zip(&row.values);
             let header = (ROW_HEADER + bitmap).next_multiple_of(MAX_ALIGN);
-            fields.try_fold(header, |offset, (of, value)| append_field(offset, *of, value))?
+            fields.try_fold(header, |offset, (field_type, value)| append_field(offset, *field_type, value))?
         }
         _ => return Err(unsupported(type_row.oid)),
     })

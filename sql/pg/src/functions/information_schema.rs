@@ -114,9 +114,9 @@ fn field<'a>(row: &'a Value, table: &str, column: &str) -> Option<&'a Value> {
 }
 
 fn through_domain(arguments: &[Value], [of_column, of_domain]: [&str; 2]) -> Option<Value> {
-    let [column, of] = arguments else { return None };
-    let is_domain = *field(of, "pg_type", "typtype")? == Value::Char(b'd');
-    if is_domain { field(of, "pg_type", of_domain) } else { field(column, "pg_attribute", of_column) }.cloned()
+    let [column, type_argument] = arguments else { return None };
+    let is_domain = *field(type_argument, "pg_type", "typtype")? == Value::Char(b'd');
+    if is_domain { field(type_argument, "pg_type", of_domain) } else { field(column, "pg_attribute", of_column) }.cloned()
 }
 
 /// Returns the `pg_proc` rows of the `information_schema` helper functions. `offset` is added to their oids, and `lang`
@@ -177,7 +177,7 @@ pub(crate) fn is_one(function: u32) -> bool {
 /// Calls one of this module's functions. Returns `None` for any other function.
 pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Option<Vec<Value>> {
     if function == EXPAND_ARRAY {
-        let element = call.args.first().and_then(|of| builtin::type_by_oid(*of)).map_or(oid::TEXT, |row| row.elem);
+        let element = call.args.first().and_then(|argument_type| builtin::type_by_oid(*argument_type)).map_or(oid::TEXT, |row| row.elem);
         let Some(Value::Array(array)) = arguments.first() else { return Some(Vec::new()) };
         let row = |(place, value): (i32, &Option<Value>)| {
             let values = vec![value.clone().unwrap_or(Value::Null), Value::Int4(place)];
@@ -189,8 +189,8 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Optio
         return Some(vec![through_domain(arguments, *columns).unwrap_or(Value::Null)]);
     }
     let (.., value) = OF_TYPES.iter().find(|(candidate, ..)| *candidate == function)?;
-    let [Value::Oid(of), Value::Int4(modifier)] = arguments else { return Some(vec![Value::Null]) };
-    Some(vec![value(*of, *modifier, call.session).unwrap_or(Value::Null)])
+    let [Value::Oid(type_oid), Value::Int4(modifier)] = arguments else { return Some(vec![Value::Null]) };
+    Some(vec![value(*type_oid, *modifier, call.session).unwrap_or(Value::Null)])
 }
 
 #[cfg(test)]
@@ -200,20 +200,20 @@ mod tests {
 
     #[test]
     fn values_are_those_of_postgresql() {
-        let of = |name: &str, type_oid: u32, modifier: i32| {
+        let call_with = |name: &str, type_oid: u32, modifier: i32| {
             let (number, ..) = OF_TYPES.iter().find(|(_, candidate, ..)| *candidate == name).unwrap();
             let session_snapshot = SessionSnapshot::default();
             let session = Runtime::about(&session_snapshot, type_oid);
             let by = Call { session: &session, args: &[], ret: 0, variadic: false, want: None };
             call(*number, &by, &[Value::Oid(type_oid), Value::Int4(modifier)]).unwrap().remove(0)
         };
-        assert_eq!(of("_pg_char_max_length", oid::VARCHAR, 14), Value::Int4(10));
-        assert_eq!(of("_pg_char_octet_length", oid::VARCHAR, 14), Value::Int4(40));
-        assert_eq!(of("_pg_char_octet_length", oid::TEXT, -1), Value::Int4(TEXT_BYTES));
-        assert_eq!(of("_pg_numeric_precision", oid::NUMERIC, (5 << 16) + 2 + 4), Value::Int4(5));
-        assert_eq!(of("_pg_numeric_scale", oid::NUMERIC, (5 << 16) + 2 + 4), Value::Int4(2));
+        assert_eq!(call_with("_pg_char_max_length", oid::VARCHAR, 14), Value::Int4(10));
+        assert_eq!(call_with("_pg_char_octet_length", oid::VARCHAR, 14), Value::Int4(40));
+        assert_eq!(call_with("_pg_char_octet_length", oid::TEXT, -1), Value::Int4(TEXT_BYTES));
+        assert_eq!(call_with("_pg_numeric_precision", oid::NUMERIC, (5 << 16) + 2 + 4), Value::Int4(5));
+        assert_eq!(call_with("_pg_numeric_scale", oid::NUMERIC, (5 << 16) + 2 + 4), Value::Int4(2));
         // The type modifier is that of `interval day to second(3)`.
-        assert_eq!(of("_pg_interval_type", oid::INTERVAL, (0x1C08 << 16) | 3), Value::Text("DAY TO SECOND(3)".into()));
-        assert_eq!(of("_pg_interval_type", oid::INTERVAL, -1), Value::Null);
+        assert_eq!(call_with("_pg_interval_type", oid::INTERVAL, (0x1C08 << 16) | 3), Value::Text("DAY TO SECOND(3)".into()));
+        assert_eq!(call_with("_pg_interval_type", oid::INTERVAL, -1), Value::Null);
     }
 }

@@ -163,27 +163,27 @@ impl RecordPopulator<'_> {
     /// Converts a JSON value to the type of the column `field`. `found` is the node of the JSON member whose key is the
     /// column's name, or `None` if there is no such member.
     fn value(&self, found: Option<usize>, field: &Field, before: Option<&Value>) -> Result<Value> {
-        let Field { name, oid: of, type_mod } = field;
-        let row = builtin::type_by_oid(*of);
+        let Field { name, oid: field_type, type_mod } = field;
+        let row = builtin::type_by_oid(*field_type);
         if let Some(domain) = row.filter(|row| row.kind == b'd') {
             let type_mod = if domain.typmod == -1 { *type_mod } else { domain.typmod };
             let base = Field { name: name.clone(), oid: domain.base, type_mod };
-            return self.checked(*of, self.value(found, &base, before)?);
+            return self.checked(*field_type, self.value(found, &base, before)?);
         }
         let Some(at) = found.filter(|at| !matches!(self.tree.item(*at), JsonItem::Null)) else {
             return Ok(Value::Null);
         };
         let is_string = matches!(self.tree.item(at), JsonItem::String(_));
         let element = row.filter(|row| row.category == b'A' && row.elem != 0).map(|row| row.elem);
-        match (element, row_type_fields(self.env, *of)) {
+        match (element, row_type_fields(self.env, *field_type)) {
             (Some(element), _) if !is_string => self.array(at, name, element, *type_mod),
             (_, Some(fields)) if !is_string => {
                 let field = |(name, oid, type_mod)| Field { name, oid, type_mod };
                 let fields: Vec<Field> = fields.into_iter().map(field).collect();
                 let before = if let Some(Value::Record(before)) = before { Some(&**before) } else { None };
-                self.composite(at, *of, &fields, before)
+                self.composite(at, *field_type, &fields, before)
             }
-            _ => self.checked(*of, self.scalar(at, *of, *type_mod)?),
+            _ => self.checked(*field_type, self.scalar(at, *field_type, *type_mod)?),
         }
     }
 

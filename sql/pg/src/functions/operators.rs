@@ -218,7 +218,7 @@ pub fn datetime_bound(value: &Expr, to: u32, is_lower: bool) -> Option<Expr> {
     const TIMESTAMP_PL_INTERVAL: u32 = 2032;
     const TIMESTAMP_SMALLER: u32 = 2035;
     let from = order_class(value.ty);
-    let is_datetime = |of| matches!(of, oid::DATE | oid::TIMESTAMP | oid::TIMESTAMPTZ);
+    let is_datetime = |type_oid| matches!(type_oid, oid::DATE | oid::TIMESTAMP | oid::TIMESTAMPTZ);
     let function = builtin::cast(from, to).filter(|_| from != to && is_datetime(from) && is_datetime(to))?.func;
     let cast = |value| call(function, FuncForm::ExplicitCast, vec![value], to);
     if !(is_lower && from == oid::TIMESTAMPTZ && to == oid::TIMESTAMP) {

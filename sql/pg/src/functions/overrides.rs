@@ -509,7 +509,7 @@ pub(crate) fn replace_calls(expr: &mut Expr) {
                 if ILIKE.contains(func) || regex_locale::takes_pattern(*func) =>
             {
                 let constants = [(Value::Oid(*func), OID), (Value::Bool(*any), BOOL)];
-                args.extend(constants.map(|(value, of)| Expr::new(ExprKind::Const(value), of)));
+                args.extend(constants.map(|(value, constant_type)| Expr::new(ExprKind::Const(value), constant_type)));
                 expr.kind = ExprKind::Func(plain_call(OWN_FUNCTIONS + MATCH_ARRAY, std::mem::take(args)));
                 return false;
             }

@@ -147,9 +147,9 @@ pub(crate) fn checked(call: &Call<'_>, arguments: &[Value], is_variadic: bool) -
         return invalid(format!("\"{}\" is not a hash partitioned table", table.name));
     };
     let mut key_values = Vec::from_iter(call.args.iter().copied().zip(arguments.iter().cloned()).skip(BOUND_ARGUMENTS));
-    if let (true, Some((of, array))) = (is_variadic, key_values.first().cloned()) {
+    if let (true, Some((array_type, array))) = (is_variadic, key_values.first().cloned()) {
         let values = if let Value::Array(array) = array { array.values } else { Vec::new() };
-        key_values = values.into_iter().map(|value| (types::element(of), value.unwrap_or(Value::Null))).collect();
+        key_values = values.into_iter().map(|value| (types::element(array_type), value.unwrap_or(Value::Null))).collect();
     }
     let columns = key_expressions(table)?;
     if columns.len() != key_values.len() {
@@ -159,10 +159,10 @@ pub(crate) fn checked(call: &Call<'_>, arguments: &[Value], is_variadic: bool) -
         ));
     }
     let mut hash = 0;
-    for (at, ((column, class), (of, value))) in columns.iter().zip(&key.classes).zip(key_values).enumerate() {
-        if of != column.ty && (is_variadic || !rupg_analyze::is_binary_coercible(of, column.ty)) {
+    for (at, ((column, class), (key_type, value))) in columns.iter().zip(&key.classes).zip(key_values).enumerate() {
+        if key_type != column.ty && (is_variadic || !rupg_analyze::is_binary_coercible(key_type, column.ty)) {
             let quote = if is_variadic { "\"" } else { "" };
-            let [column_type, value_type] = [column.ty, of].map(|of| format!("{quote}{}{quote}", types::name(of)));
+            let [column_type, value_type] = [column.ty, key_type].map(|type_oid| format!("{quote}{}{quote}", types::name(type_oid)));
             let at = at + 1;
             return invalid(format!(
                 "column {at} of the partition key has type {column_type}, but supplied value is of type {value_type}"

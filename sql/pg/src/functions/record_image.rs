@@ -27,14 +27,14 @@ fn is_identical(type_oid: u32, left: &Value, right: &Value) -> Result<bool> {
 /// differ up to there.
 fn first_difference<'a>(left: &'a Record, right: &'a Record) -> Result<Option<(u32, &'a Value, &'a Value)>> {
     let [lefts, rights] = [left, right].map(|row| row.types.iter().copied().zip(&row.values));
-    for (number, ((of, left), (other, right))) in (1..).zip(lefts.zip(rights)) {
-        if of != other {
-            let [of, other] = [of, other].map(format_type);
-            let message = format!("cannot compare dissimilar column types {of} and {other} at record column {number}");
+    for (number, ((left_type, left), (other, right))) in (1..).zip(lefts.zip(rights)) {
+        if left_type != other {
+            let [left_type, other] = [left_type, other].map(format_type);
+            let message = format!("cannot compare dissimilar column types {left_type} and {other} at record column {number}");
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
         }
-        if !is_identical(of, left, right)? {
-            return Ok(Some((of, left, right)));
+        if !is_identical(left_type, left, right)? {
+            return Ok(Some((left_type, left, right)));
         }
     }
     if left.types.len() != right.types.len() {

@@ -123,7 +123,7 @@ fn reads_column(node: &mut Node) -> bool {
 /// Returns true if a subquery has a column reference `t.a` where `t` is not one of its own FROM items. Unqualified
 /// columns are ignored, because only analysis can resolve them.
 fn is_correlated(subquery: &mut Node) -> bool {
-    let (mut open, mut direct, mut named) = (vec![subquery], Vec::new(), Vec::new());
+    let (mut open, mut direct, mut names) = (vec![subquery], Vec::new(), Vec::new());
     while let Some(node) = open.pop() {
         let alias = |alias: &Option<Box<Alias>>| alias.as_ref().and_then(|alias| alias.aliasname.clone());
         match &*node {
@@ -132,13 +132,13 @@ fn is_correlated(subquery: &mut Node) -> bool {
             Node::RangeFunction(function) => direct.extend(alias(&function.alias)),
             Node::JoinExpr(join) => direct.extend(alias(&join.alias)),
             Node::ColumnRef(column) if let [Some(Node::String(relation)), _] = &column.fields[..] => {
-                named.push(relation.clone());
+                names.push(relation.clone());
             }
             _ => {}
         }
         children(node, &mut open);
     }
-    named.iter().any(|relation| !direct.contains(relation))
+    names.iter().any(|relation| !direct.contains(relation))
 }
 
 fn each<'a>(list: &'a mut List, out: &mut Vec<&'a mut Node>) {

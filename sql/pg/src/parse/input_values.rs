@@ -59,7 +59,7 @@ pub(crate) fn check(type_oid: u32, value: &Value) -> Result<()> {
             let element = types::element(types::base(type_oid));
             array.values.iter().flatten().try_for_each(|item| check(element, item))
         }
-        Value::Record(row) => row.types.iter().zip(&row.values).try_for_each(|(of, field)| check(*of, field)),
+        Value::Record(row) => row.types.iter().zip(&row.values).try_for_each(|(field_type, field)| check(*field_type, field)),
         Value::Range(range) => {
             let subtype = types::range_subtype(types::base(type_oid));
             check(subtype, &range.lower).and_then(|()| check(subtype, &range.upper))

@@ -232,9 +232,9 @@ pub(crate) fn declared_parameters(function: &Function) -> &[u32] {
 /// Returns the signature of a function for these types of all its parameters, and this type of its result.
 pub(crate) fn signature(function: &Function, parameters: &[u32], result_type: u32, options: Options) -> Signature {
     let variable = |names: Vec<String>, type_oid: u32| Parameter { names, data_type: variable_type(type_oid, -1) };
-    let mut variables = Vec::from_iter(parameters.iter().enumerate().map(|(at, of)| {
+    let mut variables = Vec::from_iter(parameters.iter().enumerate().map(|(at, type_oid)| {
         let name = function.argnames.get(at).filter(|name| !name.is_empty()).cloned();
-        variable(std::iter::once(format!("${}", at + 1)).chain(name).collect(), *of)
+        variable(std::iter::once(format!("${}", at + 1)).chain(name).collect(), *type_oid)
     }));
     let (returns, special): (Returns, &[(&str, u32)]) = match function.rettype {
         oid::TRIGGER => (Returns::Trigger, &TRIGGER_VARIABLES),
@@ -244,7 +244,7 @@ pub(crate) fn signature(function: &Function, parameters: &[u32], result_type: u3
         oid::VOID => (Returns::Void, &[]),
         _ => (Returns::Value, &[]),
     };
-    variables.extend(special.iter().map(|(name, of)| variable(vec![(*name).to_owned()], *of)));
+    variables.extend(special.iter().map(|(name, type_oid)| variable(vec![(*name).to_owned()], *type_oid)));
     if returns == Returns::Value && types::is_polymorphic(function.rettype) {
         variables.push(variable(vec!["$0".to_owned()], result_type));
     }

@@ -119,9 +119,9 @@ impl AnalyzerCatalog {
 
     /// Returns the bound of a partition in its stored form, with constants in ISO style and UTC.
     pub fn partition_bound(&self, id: u32) -> Result<String> {
-        let of = self.catalog().relation(oid_of(id)).and_then(|relation| relation.partition_of.as_ref());
-        let of = of.ok_or_else(|| Error::internal("a table did not become a partition"))?;
-        let (session_snapshot, mut bound) = (SessionSnapshot::default(), of.bound.clone());
+        let partition_of = self.catalog().relation(oid_of(id)).and_then(|relation| relation.partition_of.as_ref());
+        let partition_of = partition_of.ok_or_else(|| Error::internal("a table did not become a partition"))?;
+        let (session_snapshot, mut bound) = (SessionSnapshot::default(), partition_of.bound.clone());
         let runtime = Runtime::naming(&session_snapshot, self);
         for stored in constants_of(&mut bound) {
             let mut constant = node::read(stored)?;
@@ -132,7 +132,7 @@ impl AnalyzerCatalog {
                 *stored = node::write(&constant)?;
             }
         }
-        rupg_func::deparse_relation_expression(&node::write_bound(&bound), of.parent, &runtime)
+        rupg_func::deparse_relation_expression(&node::write_bound(&bound), partition_of.parent, &runtime)
     }
 
     /// Returns the id and the partition constraint of each partition that `is_wanted` selects.
@@ -217,12 +217,12 @@ impl AnalyzerCatalog {
             };
             node::write(&Expr::constant(value, oid, type_mod, None)).map(Some)
         };
-        let edge = |(node, of): (&Option<Node>, &(u32, i32))| match node {
+        let edge = |(node, key_type): (&Option<Node>, &(u32, i32))| match node {
             Some(Node::ColumnRef(word)) => Ok(match word.fields.first() {
                 Some(Some(Node::String(word))) if word.eq_ignore_ascii_case("minvalue") => RangeDatum::MinValue,
                 _ => RangeDatum::MaxValue,
             }),
-            node => constant(node, *of)?.map(RangeDatum::Value).ok_or_else(unknown),
+            node => constant(node, *key_type)?.map(RangeDatum::Value).ok_or_else(unknown),
         };
         Ok(match bound_spec.strategy {
             _ if bound_spec.is_default => PartitionBound::Default,
@@ -294,11 +294,11 @@ fn constant_text(node: &Node) -> Result<Option<String>> {
 fn key_types(parent: &Relation) -> Result<Vec<(u32, i32)>> {
     let key = parent.partition_key.as_ref().ok_or_else(|| Error::internal("a table without a partition key"))?;
     let mut exprs = key.exprs.as_deref().map(node::read_list).transpose()?.unwrap_or_default().into_iter();
-    let of = |number: &i16| match parent.column(*number) {
+    let key_type_of = |number: &i16| match parent.column(*number) {
         Some(column) => Some((column.ty, column.typmod)),
         None => exprs.next().map(|expr| (expr.ty, expr.typmod)),
     };
-    Ok(key.attrs.iter().filter_map(of).collect())
+    Ok(key.attrs.iter().filter_map(key_type_of).collect())
 }
 
 #[cfg(test)]

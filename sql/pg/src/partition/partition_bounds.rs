@@ -268,13 +268,13 @@ impl PartitionBounds {
     fn hash(&self, tests: &[KeyTest]) -> Option<u64> {
         let typed = |(key, class): (usize, &u32)| {
             let value = equality(tests, key)?.value.clone();
-            let of = match value {
+            let type_oid = match value {
                 Value::Int2(_) => oid::INT2,
                 Value::Int4(_) => oid::INT4,
                 Value::Float4(_) => oid::FLOAT4,
                 _ => *class,
             };
-            Some((of, value))
+            Some((type_oid, value))
         };
         partition_keys::hash(self.classes.iter().enumerate().map(typed).collect::<Option<Vec<_>>>()?).ok()
     }

@@ -132,8 +132,8 @@ fn convert(mut row: Vec<Value>, from: &Relation, to: &Relation) -> Vec<Value> {
 
 fn format_key_values(types: impl Iterator<Item = u32>, values: &[Value], runtime: &Runtime<'_>) -> Result<String> {
     let mut texts = Vec::new();
-    for (of, value) in types.zip(values) {
-        let mut text = if value.is_null() { "null".to_owned() } else { runtime.output(of, value)? };
+    for (key_type, value) in types.zip(values) {
+        let mut text = if value.is_null() { "null".to_owned() } else { runtime.output(key_type, value)? };
         if text.len() > MAX_SHOWN_BYTES {
             text.replace_range(text.floor_char_boundary(MAX_SHOWN_BYTES).., "...");
         }

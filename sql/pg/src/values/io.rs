@@ -152,9 +152,9 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], session_snapshot: &Session
         return value;
     }
     if oid == oid::ANYARRAY
-        && let Some(of) = array_type_in(bytes)
+        && let Some(element_type) = array_type_in(bytes)
     {
-        return receive(of, -1, bytes, session_snapshot).map(|array| any_array::wrap(of, array));
+        return receive(element_type, -1, bytes, session_snapshot).map(|array| any_array::wrap(element_type, array));
     }
     let is_row = |oid: u32| builtin::type_by_oid(below_domains(oid, -1).0).is_some_and(|row| row.kind == b'c');
     let element = builtin::type_by_oid(oid).filter(|row| row.category == b'A').map(|row| row.elem);

@@ -122,11 +122,11 @@ impl Hierarchy {
     /// Prepares a partition or inheritance child for planning. Its columns are matched to the parent's by name, because
     /// their positions may differ.
     fn member(&self, catalog: &mut dyn AccessCatalog, table: Table) -> SqlResult<Member> {
-        let (named, mut columns) = (&self.relation.table, self.relation.columns.clone());
-        for (_, source) in columns.iter_mut().filter(|_| table.id != named.id) {
+        let (named_table, mut columns) = (&self.relation.table, self.relation.columns.clone());
+        for (_, source) in columns.iter_mut().filter(|_| table.id != named_table.id) {
             if let ScanColumn::Column(at) = source {
                 let lacks = || SqlError::internal("a table lacks a column of its parent");
-                *at = table.position(&named.columns[*at].name).ok_or_else(lacks)?;
+                *at = table.position(&named_table.columns[*at].name).ok_or_else(lacks)?;
             }
         }
         if table.family.partitioned_by.is_none() {

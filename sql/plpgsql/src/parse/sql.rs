@@ -13,7 +13,7 @@ impl Parser<'_> {
     /// the one that an error asks for.
     pub(super) fn tokens_until(&mut self, ends: &[&str], mode: SqlMode) -> Result<Range<usize>> {
         let (start, mut depth) = (self.at, 0_usize);
-        let (what, missing) = match mode {
+        let (noun, missing) = match mode {
             SqlMode::Statement => ("statement", "missing SQL statement"),
             SqlMode::Expression | SqlMode::Assignment => ("expression", "missing expression"),
         };
@@ -26,7 +26,7 @@ impl Parser<'_> {
                 _ if stops && depth > 0 => return Err(self.error_near(self.at, "mismatched parentheses")),
                 _ if stops => {
                     let expected = ends.last().map(|end| end.to_uppercase()).unwrap_or_default();
-                    let message = format!("missing \"{expected}\" at end of SQL {what}");
+                    let message = format!("missing \"{expected}\" at end of SQL {noun}");
                     return Err(self.error_at(self.at, state::SYNTAX_ERROR, message));
                 }
                 _ => {}

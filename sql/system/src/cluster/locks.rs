@@ -46,7 +46,7 @@ pub(super) fn lock(
         Some(id) => tables.iter().find(|table| table.id == id),
         None => table_at(tables, &lock.key),
     };
-    let named = |of: fn(&Table) -> &str| table.map_or(Datum::Null, |table| text(of(table)));
+    let table_field = |field: fn(&Table) -> &str| table.map_or(Datum::Null, |table| text(field(table)));
     let row = match (Name::of_queue(&lock.key), table_of_queue(&lock.key)) {
         (Some(Name::One(key)), _) => text(format!("advisory lock {key}")),
         (Some(Name::Two(first, second)), _) => text(format!("advisory lock {first}, {second}")),
@@ -58,8 +58,8 @@ pub(super) fn lock(
         ("transaction", text(name(lock.owner))),
         ("pid", owners.pid(lock.owner)),
         ("store_id", number(store.0)),
-        ("table_schema", named(|table| &table.schema)),
-        ("table_name", named(|table| &table.name)),
+        ("table_schema", table_field(|table| &table.schema)),
+        ("table_name", table_field(|table| &table.name)),
         ("row", row),
         ("mode", text(mode(lock))),
         ("granted", truth(lock.granted)),

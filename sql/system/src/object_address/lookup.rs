@@ -214,7 +214,7 @@ impl NameResolver<'_> {
         let (relation, text) = (self.relation(table)?.oid("oid"), table.join("."));
         let columns = self.rows("pg_attribute", "attrelid", relation)?;
         let number = columns.iter().find(|row| row.text("attname") == name).map(|row| row.number("attnum"));
-        let (found, what) = match kind {
+        let (found, noun) = match kind {
             "default value" => {
                 let defaults = self.rows("pg_attrdef", "adrelid", relation)?;
                 let default = defaults.iter().find(|row| Some(row.number("adnum")) == number);
@@ -222,18 +222,18 @@ impl NameResolver<'_> {
             }
             _ => (number.map(|number| Address { column: number as u32, ..Address::relation(relation) }), "column"),
         };
-        let message = format!("{what} \"{name}\" of relation \"{text}\" does not exist");
+        let message = format!("{noun} \"{name}\" of relation \"{text}\" does not exist");
         found.ok_or_else(|| SqlError::new(SqlState::UNDEFINED_COLUMN, message))
     }
 
     /// Resolves the name of a relation's constraint, rule, trigger or policy. `noun` and `holder` name it and its
     /// relation in the error.
-    fn part(&self, noun: &str, holder: &str, names: &[String], [table, of, named]: [&str; 3]) -> SqlResult<Address> {
+    fn part(&self, noun: &str, holder: &str, names: &[String], [table, parent_column, name_column]: [&str; 3]) -> SqlResult<Address> {
         let Some((name, relation)) = names.split_last().filter(|(_, relation)| !relation.is_empty()) else {
             return Err(SqlError::syntax("must specify relation and object name"));
         };
         let relation = self.relation(relation)?;
-        let found = self.rows(table, of, relation.oid("oid"))?.into_iter().find(|row| row.text(named) == name);
+        let found = self.rows(table, parent_column, relation.oid("oid"))?.into_iter().find(|row| row.text(name_column) == name);
         let found = found.map(|row| Address::new(class_of(table), row.oid("oid")));
         found.ok_or_else(|| missing(format!("{noun} \"{name}\" for {holder} \"{}\"", relation.text("relname"))))
     }
@@ -311,10 +311,10 @@ impl NameResolver<'_> {
     /// Resolves the name of an operator class or family, which begins with its access method.
     fn of_method(&self, noun: &str, table: &str, prefix: &str, names: &[String]) -> SqlResult<Address> {
         let (method, names) = names.split_first().ok_or_else(|| invalid("name list length must be at least 2"))?;
-        let [name, schema, of] = ["name", "namespace", "method"].map(|column| format!("{prefix}{column}"));
+        let [name, schema, method_column] = ["name", "namespace", "method"].map(|column| format!("{prefix}{column}"));
         let oid = self.by_name("access method", method)?;
         let found =
-            self.visible(table, [name.as_str(), schema.as_str()], names)?.into_iter().find(|row| row.oid(&of) == oid);
+            self.visible(table, [name.as_str(), schema.as_str()], names)?.into_iter().find(|row| row.oid(&method_column) == oid);
         found.map(|row| Address::new(class_of(table), row.oid("oid"))).ok_or_else(|| {
             let message = format!("{noun} \"{}\" does not exist for access method \"{method}\"", names.join("."));
             SqlError::new(SqlState::UNDEFINED_OBJECT, message)
@@ -367,7 +367,7 @@ impl NameResolver<'_> {
     /// Resolves the membership of a table or a schema in a publication.
     fn published(&self, kind: &str, names: &[String], publication: &str) -> SqlResult<Address> {
         let name = names.last().map_or("", String::as_str);
-        let (class, noun, member, [table, of, within]) = match kind {
+        let (class, noun, member, [table, member_column, within]) = match kind {
             "publication relation" => {
                 let member = self.relation(names)?.oid("oid");
                 (PG_PUBLICATION_REL, "relation", member, ["pg_publication_rel", "prrelid", "prpubid"])
@@ -378,7 +378,7 @@ impl NameResolver<'_> {
             }
         };
         let oid = self.by_name("publication", publication)?;
-        let found = self.rows(table, of, member)?.into_iter().find(|row| row.oid(within) == oid);
+        let found = self.rows(table, member_column, member)?.into_iter().find(|row| row.oid(within) == oid);
         let found = found.map(|row| Address::new(class, row.oid("oid")));
         found.ok_or_else(|| missing(format!("publication {noun} \"{name}\" in publication \"{publication}\"")))
     }

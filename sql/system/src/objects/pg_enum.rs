@@ -12,11 +12,11 @@ use pg::ObjectKind;
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_enum");
     let types = snapshot.of_kind(ObjectKind::Type);
-    for (of, labels) in types.filter_map(|object| pg::types::labels(object.id)) {
+    for (type_oid, labels) in types.filter_map(|object| pg::types::labels(object.id)) {
         for label in labels {
             rows.push(&[
                 ("oid", oid(label.oid)),
-                ("enumtypid", oid(of)),
+                ("enumtypid", oid(type_oid)),
                 ("enumsortorder", Datum::Float4(label.sort_order)),
                 ("enumlabel", text(label.label)),
             ]);

@@ -22,12 +22,12 @@ pub(super) fn fill(
                 .columns
                 .iter()
                 .find(|candidate| id == Some(candidate.id.into()) && table.shows_missing_value(candidate));
-            let Some((of, stored)) = column.and_then(|column| Some((column.column_type, column.missing.as_ref()?)))
+            let Some((column_type, stored)) = column.and_then(|column| Some((column.column_type, column.missing.as_ref()?)))
             else {
                 continue;
             };
-            let value = values::value(&value_of(stored, of)?, of)?;
-            found.push((at, pg::aggregate::value_list(of.pg_type.oid(), vec![value], session_snapshot)?));
+            let value = values::value(&value_of(stored, column_type)?, column_type)?;
+            found.push((at, pg::aggregate::value_list(column_type.pg_type.oid(), vec![value], session_snapshot)?));
         }
     }
     for (at, value) in found {

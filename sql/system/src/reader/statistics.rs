@@ -72,15 +72,15 @@ impl ShownDistribution {
     pub fn new(
         distribution: &Distribution,
         rows: f64,
-        of: (u32, u32),
+        type_and_collation: (u32, u32),
         value: &dyn Fn(u32) -> Value,
         session_snapshot: &SessionSnapshot,
     ) -> SqlResult<Self> {
         let listed = |numbers: &[u32]| {
-            pg::aggregate::value_list(of.0, numbers.iter().map(|number| value(*number)).collect(), session_snapshot)
+            pg::aggregate::value_list(type_and_collation.0, numbers.iter().map(|number| value(*number)).collect(), session_snapshot)
         };
         let floats = |numbers: &[f32]| list(numbers.iter().copied().map(Value::Float4));
-        let elements = match (&distribution.elements, element_type(of.0)) {
+        let elements = match (&distribution.elements, element_type(type_and_collation.0)) {
             (Some(element_statistics), Some(element)) => [
                 pg::aggregate::value_list(
                     element,
@@ -103,7 +103,7 @@ impl ShownDistribution {
             bounds: listed(&distribution.bounds)?,
             correlation: distribution.correlation,
             elements,
-            type_and_collation: of,
+            type_and_collation,
         })
     }
 
@@ -119,7 +119,7 @@ impl ShownDistribution {
         let (equal, less) = pg::statistics::comparison_operators(self.type_and_collation.0);
         let correlation = list(self.correlation.into_iter().map(Value::Float4));
         let element = element_type(self.type_and_collation.0);
-        let equal_elements = element.map_or(0, |of| pg::statistics::comparison_operators(of).0);
+        let equal_elements = element.map_or(0, |element_oid| pg::statistics::comparison_operators(element_oid).0);
         let [elements, element_frequencies, count_histogram] = self.elements;
         let slots = [
             (1, equal, self.frequencies, self.common),
@@ -172,9 +172,9 @@ impl ColumnStatistics {
         };
         let values = decode(&record.distribution.values, record.type_oid, session_snapshot).ok()?;
         let value = |number: u32| values.get(number as usize).cloned().unwrap_or(Value::Null);
-        let of = (record.type_oid, collation);
+        let type_and_collation = (record.type_oid, collation);
         let distribution =
-            ShownDistribution::new(&record.distribution, record.rows, of, &value, session_snapshot).ok()?;
+            ShownDistribution::new(&record.distribution, record.rows, type_and_collation, &value, session_snapshot).ok()?;
         let column = (record.number as i16, name);
         Some(ColumnStatistics { relation, column, inherited: record.inherited, reads, distribution })
     }

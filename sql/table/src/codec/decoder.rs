@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn a_value_comes_back_from_the_key_and_from_the_row() {
         let plain = |oid| PgType::from_oid(oid).unwrap().plain();
-        for (text, of) in [
+        for (text, type_oid) in [
             ("-7", PgType::Int2.plain()),
             ("-0", PgType::Float8.plain()),
             ("1.50", ColumnType::numeric(8, 2).unwrap()),
@@ -237,9 +237,9 @@ mod tests {
             ("{\"a\": 1.0}", plain(pg::oid::JSONB)),
             ("{1,NULL}", PgType::Int4Array.plain()),
         ] {
-            let (oid, session_snapshot) = (of.pg_type.oid(), Default::default());
-            let datum = values::datum(pg::io::input(oid, of.type_mod, text, &session_snapshot).unwrap(), of).unwrap();
-            let columns = (1..=4).map(|id| ColumnDescriptor::new(id, format!("c{id}"), of)).collect();
+            let (oid, session_snapshot) = (type_oid.pg_type.oid(), Default::default());
+            let datum = values::datum(pg::io::input(oid, type_oid.type_mod, text, &session_snapshot).unwrap(), type_oid).unwrap();
+            let columns = (1..=4).map(|id| ColumnDescriptor::new(id, format!("c{id}"), type_oid)).collect();
             let table = TableDescriptor::new(100, "t", columns, vec![1, 0]);
             let (codec, row) = (TableCodec::new(&table), [datum.clone(), datum.clone(), Datum::Null, datum]);
             let mut out = vec![Value::Text("before".into()); 4];

@@ -287,9 +287,9 @@ fn skip_bytes(key: &mut &[u8], descending: bool) -> SqlResult<()> {
 }
 
 fn take<'a>(key: &mut &'a [u8], len: usize) -> SqlResult<&'a [u8]> {
-    let (taken, rest) = key.split_at_checked(len).ok_or_else(corrupt)?;
+    let (prefix, rest) = key.split_at_checked(len).ok_or_else(corrupt)?;
     *key = rest;
-    Ok(taken)
+    Ok(prefix)
 }
 
 fn fixed<const N: usize>(key: &mut &[u8], flip: u8) -> SqlResult<[u8; N]> {

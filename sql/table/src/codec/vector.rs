@@ -33,8 +33,8 @@ pub fn definition(index: &ExpressionIndex, key: ColumnType) -> SqlResult<VectorI
         (first.descending, "ASC/DESC options"),
         (first.nulls_first, "NULLS FIRST/LAST options"),
     ];
-    if let Some((_, what)) = refused.into_iter().find(|(is_used, _)| *is_used) {
-        let message = format!("access method \"{}\" does not support {what}", create.method);
+    if let Some((_, feature)) = refused.into_iter().find(|(is_used, _)| *is_used) {
+        let message = format!("access method \"{}\" does not support {feature}", create.method);
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
     let class = first.class.as_ref().map(|class| class.name.as_str());

@@ -322,9 +322,9 @@ impl ConstraintEnforcer<'_> {
             let on_locked = if attempt < POLITE_WAITS { OnLocked::Skip } else { OnLocked::Wait };
             for (keys, mode) in [(&exclusive, RowLockMode::Update), (&shared, RowLockMode::Share)] {
                 let rows = txn.lock_rows(keys, &request(mode, on_locked)).await?;
-                if let Some(taken) = rows.iter().position(|row| row.skipped) {
+                if let Some(skipped_position) = rows.iter().position(|row| row.skipped) {
                     txn.restore_locks(place).await;
-                    txn.lock_rows(&keys[taken..=taken], &request(mode, OnLocked::Wait)).await?;
+                    txn.lock_rows(&keys[skipped_position..=skipped_position], &request(mode, OnLocked::Wait)).await?;
                     continue 'attempts;
                 }
             }

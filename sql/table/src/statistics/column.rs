@@ -313,7 +313,7 @@ pub async fn convert(client: &Client, old: &Table, new: u32, conversions: &[(u32
     let stored = txn.get_many(&[statistics_key(COLUMN_STATISTICS, old.storage_id)]).await?;
     let [Some(stored)] = &stored[..] else { return Ok(()) };
     let mut columns = valid_records(stored, old)?;
-    columns.retain_mut(|column| match conversions.iter().find(|(of, _)| *of == column.type_oid) {
+    columns.retain_mut(|column| match conversions.iter().find(|(type_oid, _)| *type_oid == column.type_oid) {
         Some((_, conversion)) => column.convert(conversion).is_ok(),
         None => true,
     });

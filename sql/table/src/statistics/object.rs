@@ -122,7 +122,7 @@ impl Definition {
         let keys = texts.map(|text| Expression::computed(&text, &table)).collect::<SqlResult<Vec<_>>>()?;
         let columns = definition.columns.iter().map(|name| table.place_of(name)).collect::<SqlResult<Vec<_>>>()?;
         let read = keys.iter().flat_map(|key| key.columns()).map(|at| table.columns[at].column_type);
-        let types = read.flat_map(|of| [i64::from(of.pg_type.oid()), i64::from(of.type_mod)]).collect();
+        let types = read.flat_map(|column_type| [i64::from(column_type.pg_type.oid()), i64::from(column_type.type_mod)]).collect();
         let has = |kind: u8| definition.kinds.contains(&kind);
         let kinds = StatisticsKinds { distinct: has(b'd'), dependencies: has(b'f'), common: has(b'm') };
         let of_columns = columns.iter().filter_map(|at| column_target(&table, &table.columns[*at])).max();

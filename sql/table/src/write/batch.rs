@@ -76,11 +76,11 @@ impl Target {
     }
 
     /// Deletes rows. Each change's `row` is the row to delete.
-    pub async fn delete(&self, txn: &Txn, gone: &[Change], options: WriteOptions<'_>) -> SqlResult<()> {
+    pub async fn delete(&self, txn: &Txn, deleted: &[Change], options: WriteOptions<'_>) -> SqlResult<()> {
         let delete = |writer: &mut RowWriter<'_>, at: usize| {
-            writer.delete(&gone[at].old_key, &gone[at].row, false).map(|()| heap_bytes(&gone[at].row))
+            writer.delete(&deleted[at].old_key, &deleted[at].row, false).map(|()| heap_bytes(&deleted[at].row))
         };
-        self.write_each(txn, gone.len(), options, delete).await
+        self.write_each(txn, deleted.len(), options, delete).await
     }
 
     /// Calls `write` for each step of a batch, and periodically checks the unique keys written so far for duplicates.

@@ -36,22 +36,22 @@ impl Arbiters {
     ///
     /// `names` lists them, and `None` selects all. The names belong to `named`, the table in the INSERT statement. If
     /// `table` is a partition of `named`, its corresponding constraints are selected.
-    pub fn new(named: &TableDescriptor, names: Option<&[String]>, table: &TableDescriptor) -> Self {
+    pub fn new(named_table: &TableDescriptor, names: Option<&[String]>, table: &TableDescriptor) -> Self {
         let is_named = |name: &String| names.is_none_or(|names| names.contains(name));
         let columns = |table: &TableDescriptor, positions: &mut dyn Iterator<Item = usize>| {
             BTreeSet::from_iter(positions.map(|at| table.columns[at].name.clone()))
         };
-        let chosen = named.indexes.iter().filter(|index| is_named(&index.name));
+        let chosen = named_table.indexes.iter().filter(|index| is_named(&index.name));
         let mut key_columns =
-            Vec::from_iter(chosen.map(|index| columns(named, &mut index.columns.iter().map(|key| key.at))));
+            Vec::from_iter(chosen.map(|index| columns(named_table, &mut index.columns.iter().map(|key| key.at))));
         key_columns.extend(
-            named
+            named_table
                 .primary_key
                 .iter()
                 .filter(|name| is_named(name))
-                .map(|_| columns(named, &mut named.key.iter().copied())),
+                .map(|_| columns(named_table, &mut named_table.key.iter().copied())),
         );
-        let by_name = names.is_none() || named.id == table.id;
+        let by_name = names.is_none() || named_table.id == table.id;
         let matches = |name: &String, positions: &mut dyn Iterator<Item = usize>| match by_name {
             true => is_named(name),
             false => key_columns.contains(&columns(table, positions)),
@@ -62,7 +62,7 @@ impl Arbiters {
             .filter(|index| index.unique && matches(&index.name, &mut index.columns.iter().map(|key| key.at)));
         let on_expressions = table.expression_indexes.iter().filter(|index| match by_name {
             true => index.unique && is_named(&index.name),
-            false => named.expression_indexes.iter().any(|other| is_named(&other.name) && other.is_like(index)),
+            false => named_table.expression_indexes.iter().any(|other| is_named(&other.name) && other.is_like(index)),
         });
         let exclusions = || table.exclusions().filter(|(index, _)| by_name && is_named(&index.name));
         let deferrable =

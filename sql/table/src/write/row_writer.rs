@@ -155,10 +155,10 @@ impl<'a> RowWriter<'a> {
                 continue;
             }
             let before = self.entries(index, old, old_key)?;
-            let mut gone = BTreeMap::from_iter(before.into_iter().map(|entry| (entry.key.clone(), entry)));
+            let mut old_entries = BTreeMap::from_iter(before.into_iter().map(|entry| (entry.key.clone(), entry)));
             for entry in self.entries(index, row, &new.key)? {
-                if gone.get(&entry.key) == Some(&entry) {
-                    gone.remove(&entry.key);
+                if old_entries.get(&entry.key) == Some(&entry) {
+                    old_entries.remove(&entry.key);
                 } else if !index.descriptor.only_pruned && !self.plant.has(Planted::ForgetEntry) {
                     new.entries.push((at, entry));
                 }
@@ -166,7 +166,7 @@ impl<'a> RowWriter<'a> {
             if self.plant.has(Planted::KeepOldEntry) {
                 continue;
             }
-            for entry in gone.into_values() {
+            for entry in old_entries.into_values() {
                 new.freed.extend(entry.unique.then(|| entry.key.clone()));
                 self.delete_entry(index, entry)?;
             }

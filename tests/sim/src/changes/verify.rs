@@ -37,12 +37,12 @@ impl RegionChanger {
         let mut rng = self.world.rng("verify");
         while self.world.now() < until {
             self.world.sleep(Owner::Harness, rng.random_range(Duration::ZERO..PAUSE_MAX)).await;
-            let led = self.led();
-            if led.is_empty() {
+            let led_regions = self.led();
+            if led_regions.is_empty() {
                 continue;
             }
-            let (led, id) = (&led[rng.random_range(0..led.len())], rng.random());
-            let hashes = self.verify_one(led, id).await;
+            let (led_region, id) = (&led_regions[rng.random_range(0..led_regions.len())], rng.random());
+            let hashes = self.verify_one(led_region, id).await;
             if hashes.len() > 1 {
                 self.world.count("replicas compared", hashes.len() as u64);
             }
@@ -66,8 +66,8 @@ impl RegionChanger {
     }
 
     /// Proposes a Raft log entry that makes each replica of a region hash its data, and returns the hashes by store.
-    async fn verify_one(&self, led: &LedRegion, id: u64) -> BTreeMap<StoreId, HashedReplica> {
-        let (store, target): (StoreHandle, _) = (led.store.clone(), led.target());
+    async fn verify_one(&self, led_region: &LedRegion, id: u64) -> BTreeMap<StoreId, HashedReplica> {
+        let (store, target): (StoreHandle, _) = (led_region.store.clone(), led_region.target());
         let marking = async move { drop(store.mark(&target, id).await) };
         // Ignore the result of proposing the entry. Even after an error, the replicas may have applied it and hashed
         // their data.
@@ -76,8 +76,8 @@ impl RegionChanger {
         let mut hashes = BTreeMap::new();
         loop {
             let up = (0..self.stores.nodes()).filter_map(|node| self.stores.store(node));
-            hashes.extend(up.filter_map(|store| Some((store.store(), store.verified(led.region.id, id)?))));
-            if hashes.len() >= led.region.peers.len() || self.world.now() >= end {
+            hashes.extend(up.filter_map(|store| Some((store.store(), store.verified(led_region.region.id, id)?))));
+            if hashes.len() >= led_region.region.peers.len() || self.world.now() >= end {
                 return hashes;
             }
             self.world.sleep(Owner::Harness, LOOK_AGAIN).await;

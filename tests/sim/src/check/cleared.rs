@@ -100,14 +100,14 @@ pub fn check(history: &History) -> Result<(), String> {
                 return Err(format!("a look at {:?} saw {element}, which was cleared away by {gone:?}", span.called));
             }
         }
-        let missing = |(element, life): &(&u64, &ElementLifetime)| {
-            let came = life.from < span.called || (!life.with_emptying && observation.journal.contains(element));
-            came && answered < life.shaky && !seen.contains(element)
+        let missing = |(element, lifetime): &(&u64, &ElementLifetime)| {
+            let came = lifetime.from < span.called || (!lifetime.with_emptying && observation.journal.contains(element));
+            came && answered < lifetime.shaky && !seen.contains(element)
         };
-        if let Some((element, life)) = lives.iter().find(missing) {
+        if let Some((element, lifetime)) = lives.iter().find(missing) {
             return Err(format!(
                 "a look at {:?} did not see {element}, which came after {:?} and was not cleared away since",
-                span.called, life.after
+                span.called, lifetime.after
             ));
         }
     }
@@ -124,18 +124,18 @@ fn life(history: &History, element: u64, span: Span) -> ElementLifetime {
     let from = span.answered.filter(|_| !history.refused.contains(&element)).unwrap_or(Duration::MAX);
     let after = before.chain([span.called]).max().unwrap_or_default();
     let with_emptying = history.cleared.iter().any(|(_, with)| *with == Some(element));
-    let mut life = ElementLifetime { with_emptying, after, from, shaky: Duration::MAX, gone: Duration::MAX };
+    let mut lifetime = ElementLifetime { with_emptying, after, from, shaky: Duration::MAX, gone: Duration::MAX };
     // If one transaction both clears the set and inserts an element, that element survives the clearing.
     for (clear, _) in history.cleared.iter().filter(|(_, with)| *with != Some(element)) {
         let answered = clear.answered.unwrap_or(Duration::MAX);
-        if answered >= life.after {
-            life.shaky = life.shaky.min(clear.called);
+        if answered >= lifetime.after {
+            lifetime.shaky = lifetime.shaky.min(clear.called);
         }
         if clear.called > from {
-            life.gone = life.gone.min(answered);
+            lifetime.gone = lifetime.gone.min(answered);
         }
     }
-    life
+    lifetime
 }
 
 #[cfg(test)]

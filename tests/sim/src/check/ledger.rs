@@ -75,11 +75,11 @@ pub fn check_end(
 mod tests {
     use super::*;
 
-    fn balances(of: &[u64]) -> BTreeMap<u64, u64> {
-        of.iter().copied().enumerate().map(|(i, b)| (i as u64, b)).collect()
+    fn balances(values: &[u64]) -> BTreeMap<u64, u64> {
+        values.iter().copied().enumerate().map(|(i, b)| (i as u64, b)).collect()
     }
-    fn records(of: &[(u64, u64, u64, u64)]) -> BTreeMap<u64, Transfer> {
-        of.iter().map(|&(id, from, to, amount)| (id, Transfer { from, to, amount })).collect()
+    fn records(values: &[(u64, u64, u64, u64)]) -> BTreeMap<u64, Transfer> {
+        values.iter().map(|&(id, from, to, amount)| (id, Transfer { from, to, amount })).collect()
     }
     fn ledger(acknowledged: &[u64], refused: &[u64], unknown: &[u64]) -> Ledger {
         let set = |ids: &[u64]| ids.iter().copied().collect();

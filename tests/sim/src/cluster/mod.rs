@@ -53,12 +53,12 @@ pub trait SystemUnderTest: Send + Sync + Sized + 'static {
     /// Waits until the booted node accepts requests. Returns a client on it, or the reason why it never will.
     fn serve(
         cluster: Arc<Cluster<Self>>,
-        life: Self::Incarnation,
+        incarnation: Self::Incarnation,
         node: NodeIndex,
         owner: Owner,
     ) -> BoxFuture<'static, Result<Self::Client, String>>;
     /// Returns the store of a running node, or `None` if the node has not started it yet.
-    fn store(life: &Self::Incarnation) -> Option<StoreHandle>;
+    fn store(incarnation: &Self::Incarnation) -> Option<StoreHandle>;
 }
 
 struct Incarnation<S: SystemUnderTest> {
@@ -95,9 +95,9 @@ impl<S: SystemUnderTest> Cluster<S> {
 
     /// Returns whether every region with a leader would keep a majority of its voters without this node.
     pub fn can_spare(&self, node: NodeIndex) -> bool {
-        let stores = (0..self.machines.len()).filter_map(|node| self.life(node)).filter_map(|life| S::store(&life));
-        let led = stores.flat_map(|store| store.statuses()).filter(|status| status.view.role == Role::Leader);
-        let mut regions = led.map(|status| status.view.region.clone());
+        let stores = (0..self.machines.len()).filter_map(|node| self.life(node)).filter_map(|incarnation| S::store(&incarnation));
+        let led_regions = stores.flat_map(|store| store.statuses()).filter(|status| status.view.role == Role::Leader);
+        let mut regions = led_regions.map(|status| status.view.region.clone());
         regions.all(|region| {
             let voters = region.peers.iter().filter(|peer| peer.role == PeerRole::Voter);
             let left = voters.clone().filter(|peer| peer.store != store_of(node)).count();
@@ -176,8 +176,8 @@ impl<S: SystemUnderTest> Cluster<S> {
         messages.iter().for_each(|message| trace.add_bytes(&message.message));
         let receiver = Arc::downgrade(self);
         self.network().send(from, to, "raft", trace.hash(), move || {
-            if let Some(life) = receiver.upgrade().and_then(|cluster| cluster.life(to)) {
-                deliver(life);
+            if let Some(incarnation) = receiver.upgrade().and_then(|cluster| cluster.life(to)) {
+                deliver(incarnation);
             }
         });
     }
@@ -215,8 +215,8 @@ impl<S: SystemUnderTest> Cluster<S> {
     {
         let callee = Arc::downgrade(self);
         let answer = self.network().call(from, to, label, move || async move {
-            let life = callee.upgrade().and_then(|cluster| cluster.life(to))?;
-            Some(serve(life).await)
+            let incarnation = callee.upgrade().and_then(|cluster| cluster.life(to))?;
+            Some(serve(incarnation).await)
         });
         match select(pin!(answer), pin!(self.world.sleep(owner, limit))).await {
             Either::Left((Ok(Some(answer)), _)) => Ok(answer),
@@ -244,11 +244,11 @@ impl<S: SystemUnderTest> FaultTarget for Arc<Cluster<S>> {
     fn boot(&self, node: NodeIndex) {
         let machine = self.machines.boot(node);
         let owner = machine.owner;
-        let life = S::boot(self, machine);
-        self.lives.lock()[node] = Some(Incarnation { life: life.clone(), client: None });
+        let incarnation = S::boot(self, machine);
+        self.lives.lock()[node] = Some(Incarnation { life: incarnation.clone(), client: None });
         let cluster = self.clone();
         self.world.spawn(owner, async move {
-            match S::serve(cluster.clone(), life, node, owner).await {
+            match S::serve(cluster.clone(), incarnation, node, owner).await {
                 Ok(client) => cluster.ready(node, owner, client),
                 Err(reason) => cluster.world.fail(format!("node {node} does not start: {reason}")),
             }

@@ -213,12 +213,12 @@ impl<T: Application> SystemUnderTest for Nodes<T> {
 
     fn serve(
         cluster: Arc<Cluster<Self>>,
-        life: NodeIncarnation,
+        incarnation: NodeIncarnation,
         _: NodeIndex,
         owner: Owner,
     ) -> BoxFuture<'static, Result<T::Client, String>> {
         Box::pin(async move {
-            let NodeIncarnation { node, clock } = life;
+            let NodeIncarnation { node, clock } = incarnation;
             node.start().await.map_err(|error| error.to_string())?;
             let (world, bug) = (cluster.world.clone(), cluster.settings.bug);
             count_collected(&world, &node, owner);
@@ -226,8 +226,8 @@ impl<T: Application> SystemUnderTest for Nodes<T> {
         })
     }
 
-    fn store(life: &NodeIncarnation) -> Option<StoreHandle> {
-        life.node.store().map(|_| life.node.store_handle())
+    fn store(incarnation: &NodeIncarnation) -> Option<StoreHandle> {
+        incarnation.node.store().map(|_| incarnation.node.store_handle())
     }
 }
 
@@ -399,9 +399,9 @@ fn count_collected(world: &World, node: &Arc<Node>, owner: Owner) {
                 ("cached gets at followers", &cached.follower_gets),
                 ("cached scans at followers", &cached.follower_scans),
             ];
-            for ((what, counter), before) in counters.into_iter().zip(&mut before) {
+            for ((counter_name, counter), before) in counters.into_iter().zip(&mut before) {
                 let now = counter.load(Ordering::Relaxed);
-                world.count(what, now - std::mem::replace(before, now));
+                world.count(counter_name, now - std::mem::replace(before, now));
             }
         }
     });

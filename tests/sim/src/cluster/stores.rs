@@ -112,8 +112,8 @@ impl SystemUnderTest for Stores {
         Box::pin(async move { Ok(StoresClient { node, owner, cluster, known: BTreeMap::new() }) })
     }
 
-    fn store(life: &Arc<StoreHost>) -> Option<StoreHandle> {
-        Some(life.handle().clone())
+    fn store(incarnation: &Arc<StoreHost>) -> Option<StoreHandle> {
+        Some(incarnation.handle().clone())
     }
 }
 

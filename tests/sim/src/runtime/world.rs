@@ -280,7 +280,7 @@ impl State {
     fn alive(&self, owner: Owner) -> bool {
         match owner {
             Owner::Harness => true,
-            Owner::Node(node, life) => self.nodes[node].up && self.nodes[node].life == life,
+            Owner::Node(node, incarnation) => self.nodes[node].up && self.nodes[node].life == incarnation,
         }
     }
 }

@@ -61,7 +61,7 @@ impl AdvisoryLocks {
     fn enter(
         &self,
         world: &World,
-        life: &Arc<()>,
+        liveness: &Arc<()>,
         request: &AdvisoryRequest,
         name: i64,
         locks: &Arc<SessionAdvisoryLocks>,
@@ -72,13 +72,13 @@ impl AdvisoryLocks {
         if inside.iter().filter(against).any(LockHolder::believes) {
             world.fail(format!("two sessions have advisory lock {name}"));
         }
-        let (locks, life) = (Arc::clone(locks), Arc::downgrade(life));
-        inside.push(LockHolder { name, shared: request.shared, locks, life });
+        let (locks, liveness) = (Arc::clone(locks), Arc::downgrade(liveness));
+        inside.push(LockHolder { name, shared: request.shared, locks, life: liveness });
     }
 
-    fn leave(&self, life: &Arc<()>) {
-        let life = Arc::downgrade(life);
-        self.inside.lock().retain(|other| !other.life.ptr_eq(&life));
+    fn leave(&self, liveness: &Arc<()>) {
+        let liveness = Arc::downgrade(liveness);
+        self.inside.lock().retain(|other| !other.life.ptr_eq(&liveness));
     }
 
     async fn hold(
@@ -91,21 +91,21 @@ impl AdvisoryLocks {
         locks.set_timeout(Some(PATIENCE));
         let name = environment.rng.random_range(0..NAMES);
         let (shared, wait) = (environment.rng.random_bool(0.3), environment.rng.random_bool(0.7));
-        let ask = AdvisoryRequest { name: Name::One(name), shared, scope: Scope::Session, wait, label: Bytes::new() };
-        if !locks.take(ask.clone()).await? {
+        let request = AdvisoryRequest { name: Name::One(name), shared, scope: Scope::Session, wait, label: Bytes::new() };
+        if !locks.take(request.clone()).await? {
             return Ok("advisory locks of somebody else");
         }
-        let life = Arc::new(());
-        self.enter(&environment.world, &life, &ask, name, &locks);
+        let liveness = Arc::new(());
+        self.enter(&environment.world, &liveness, &request, name, &locks);
         let hold_time = match environment.rng.random_bool(0.5) {
             true => HELD_LONG,
             false => environment.rng.random_range(Duration::ZERO..HELD_MAX),
         };
         environment.world.sleep(environment.owner, hold_time).await;
         let still_held = locks.check();
-        self.leave(&life);
+        self.leave(&liveness);
         still_held?;
-        if !locks.unlock(ask.name, ask.shared).await {
+        if !locks.unlock(request.name, request.shared).await {
             environment.world.fail(format!("advisory lock {name} was not held by its holder"));
         }
         Ok("advisory locks held")

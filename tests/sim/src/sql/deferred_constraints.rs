@@ -113,11 +113,11 @@ async fn perform(
 ) -> Result<&'static str, SqlError> {
     let (thought, put_off) = (environment.rng.random_range(Duration::ZERO..THOUGHT_MAX), environment.rng.random());
     match deed {
-        Action::One(what, (statement, params)) => {
+        Action::One(description, (statement, params)) => {
             client.connection()?.run(statement, &params).await?;
-            Ok(what)
+            Ok(description)
         }
-        Action::Many(what, mode, steps) => {
+        Action::Many(description, mode, steps) => {
             let connection = client.connection()?;
             if let Err(error) = connection.seats_changed(mode, &steps, put_off).await {
                 connection.give_up().await;
@@ -125,7 +125,7 @@ async fn perform(
             }
             environment.world.sleep(environment.owner, thought).await;
             connection.commit().await?;
-            Ok(what)
+            Ok(description)
         }
         Action::Look => look(client, &environment.world).await.map(|()| "seats seen"),
     }

@@ -187,13 +187,13 @@ async fn perform(
 ) -> Result<&'static str, SqlError> {
     let thought = environment.rng.random_range(Duration::ZERO..THOUGHT_MAX);
     match deed {
-        Action::One(what, statement, params, count) => {
+        Action::One(description, statement, params, count) => {
             client.connection()?.run(statement, &params[..count]).await?;
-            Ok(what)
+            Ok(description)
         }
-        Action::Many(what, statements) => {
+        Action::Many(description, statements) => {
             client.connection()?.many(&statements, environment.world.sleep(environment.owner, thought)).await?;
-            Ok(what)
+            Ok(description)
         }
         Action::Truncate => client.connection()?.query("TRUNCATE kid").await.map(|_| "kids truncated"),
         Action::Look => look(client, &environment.world).await.map(|()| "families seen"),

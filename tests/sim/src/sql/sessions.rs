@@ -70,17 +70,17 @@ impl<D: SessionActions> Workload<SqlClient> for Sessions<D> {
             while !self.stopped.load(Ordering::Relaxed) {
                 let done = self.deeds.perform(&mut client, &mut environment).await;
                 let (now, owner) = (environment.world.now(), environment.owner);
-                let what = match &done {
-                    Ok(what) => {
-                        tracing::debug!(?now, ?owner, what, "done");
-                        what
+                let description = match &done {
+                    Ok(description) => {
+                        tracing::debug!(?now, ?owner, what = description, "done");
+                        description
                     }
                     Err(error) => {
                         tracing::debug!(?now, ?owner, %error, detail = error.detail, "refused");
                         D::refusal(error)
                     }
                 };
-                environment.world.count(what, 1);
+                environment.world.count(description, 1);
                 let pause = environment.rng.random_range(Duration::ZERO..D::PAUSE_MAX);
                 environment.world.sleep(environment.owner, pause).await;
             }

@@ -335,11 +335,11 @@ fn nanos(world: &World) -> u64 {
 
 /// Returns the key of a list. A list and the lists that later replace it have adjacent keys.
 fn key(list: u64) -> Bytes {
-    let (place, life) = (list % LISTS as u64, list / LISTS as u64);
+    let (place, generation) = (list % LISTS as u64, list / LISTS as u64);
     let table = keyspace::FIRST_USER_TABLE + (place % TABLES) as u32;
     let mut key = keyspace::index_prefix(keyspace::SQL_KEYSPACE, table, 1).to_vec();
     key.extend(place.to_be_bytes());
-    key.extend(life.to_be_bytes());
+    key.extend(generation.to_be_bytes());
     key.into()
 }
 
@@ -400,7 +400,7 @@ impl Workload<Client> for Append {
     fn judge(self: Arc<Self>, client: Client, world: World) -> BoxFuture<'static, Result<Result<(), String>, String>> {
         Box::pin(async move {
             // A final read of all lists: every acknowledged append must still be there.
-            let lives = self.notes.lock().lists.iter().map(|(life, _)| life + 1).max().unwrap_or_default();
+            let lives = self.notes.lock().lists.iter().map(|(generation, _)| generation + 1).max().unwrap_or_default();
             let lists: Vec<u64> = (0..lives * LISTS as u64).collect();
             let invoked_ns = nanos(&world);
             let txn = client.begin().await.map_err(|error| error.to_string())?;

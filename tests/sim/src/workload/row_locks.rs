@@ -192,7 +192,7 @@ impl Workload<Client> for RowLockWorkload {
         Box::pin(async move {
             while !self.stopped.load(Ordering::Relaxed) {
                 let pair = environment.rng.random_range(0..PAIRS);
-                let (what, error) = match environment.rng.random_range(0..10) {
+                let (event, error) = match environment.rng.random_range(0..10) {
                     0..5 => match take(&self, &client, &mut environment, pair).await {
                         Ok(true) => ("taken under a guard", None),
                         Ok(false) => ("too little under a guard", None),
@@ -208,7 +208,7 @@ impl Workload<Client> for RowLockWorkload {
                     },
                 };
                 match error {
-                    None => environment.world.count(what, 1),
+                    None => environment.world.count(event, 1),
                     Some(Error::Deadlock(_)) => environment.world.count("deadlocks", 1),
                     Some(Error::LockTimeout) => environment.world.count("row locks not waited for longer", 1),
                     Some(Error::Conflict { .. }) => environment.world.count("row locks lost", 1),

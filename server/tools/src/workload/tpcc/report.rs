@@ -123,7 +123,7 @@ impl Report {
         }
         let mut table = Table::new(&COLUMNS);
         transactions.chain(statements.filter(|_| with_statements)).for_each(|row| table.row(row));
-        let errors: Vec<_> = self.errors.iter().map(|(what, count)| format!("  {count} × {what}\n")).collect();
+        let errors: Vec<_> = self.errors.iter().map(|(message, count)| format!("  {count} × {message}\n")).collect();
         format!(
             "{}{tpmc:.0} tpmC: {completed} transactions in {seconds:.1} s, {rollbacks} of them rolled back as planned; \
              {retries} retries, {unknown} unknown; longest pause {pause:.2} s\n{}",

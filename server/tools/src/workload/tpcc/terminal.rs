@@ -56,9 +56,9 @@ impl<'a> Terminal<'a> {
         report: &'a Mutex<Report>,
         options: &'a RunOptions,
         until: Duration,
-        seat: u64,
+        terminal_number: u64,
     ) -> Terminal<'a> {
-        Terminal { drive, report, options, until, seat, server: seat as usize, session: None }
+        Terminal { drive, report, options, until, seat: terminal_number, server: terminal_number as usize, session: None }
     }
 
     /// Runs TPC-C transactions until the end of the run. Fails on a wrong answer, or on an error that a retry cannot

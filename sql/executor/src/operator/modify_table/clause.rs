@@ -254,13 +254,13 @@ impl<'a> ModifyTableCall<'a, '_> {
         let values = match row {
             Row::View(values) => values,
             Row::Stored(table, row) | Row::Old(table, row) => {
-                let named = self.node.relation.table.as_ref().unwrap_or(table.table());
-                let mut as_named = vec![Datum::Null; named.columns.len()];
-                named
+                let named_table = self.node.relation.table.as_ref().unwrap_or(table.table());
+                let mut as_named = vec![Datum::Null; named_table.columns.len()];
+                named_table
                     .visible()
                     .zip(&table.positions)
                     .for_each(|((at, _), position)| as_named[at] = row[*position].clone());
-                return Ok(failing_row(named, &as_named));
+                return Ok(failing_row(named_table, &as_named));
             }
         };
         let columns = match &self.node.actions[0].command {
@@ -290,13 +290,13 @@ impl<'a> ModifyTableCall<'a, '_> {
             }
             WriteCommand::Delete | WriteCommand::Nothing => None,
         };
-        let taken = trigger::fire_for_row(
+        let was_handled = trigger::fire_for_row(
             &triggers.instead,
             [old, new],
             self.session.constraints.replica,
             self.execution.runtime,
         )?;
-        taken.map_or(Ok(false), |row| self.finish_row(Row::View(&row), triggers.operation).map(|()| true))
+        was_handled.map_or(Ok(false), |row| self.finish_row(Row::View(&row), triggers.operation).map(|()| true))
     }
 }
 

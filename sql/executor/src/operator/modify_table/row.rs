@@ -198,7 +198,7 @@ impl<'a> ModifyTableCall<'a, '_> {
     }
 
     fn is_partitioned(&self) -> bool {
-        self.node.relation.table.as_ref().is_some_and(|named| named.family.partitioned_by.is_some())
+        self.node.relation.table.as_ref().is_some_and(|named_table| named_table.family.partitioned_by.is_some())
     }
 
     pub(super) fn generate(&self, table: &ResultTable, row: &mut [Datum]) -> SqlResult<()> {

@@ -30,9 +30,9 @@ impl Rewriter<'_> {
         // A newly added table column could shadow a name in the stored query, or become part of a NATURAL JOIN. So
         // collect every word of the query: a new column whose name is among them gets an alias.
         let tokens = (0..self.source.count()).map(|at| self.source.word(at).to_owned());
-        let mut taken = BTreeSet::from_iter(tokens.chain(joins.iter().flat_map(column_names)));
-        sites.from_tables.iter().for_each(|table| _ = self.table_item(table, &mut taken));
-        functions.iter().for_each(|(call, item)| _ = self.function_item(*call, item, &mut taken));
+        let mut taken_names = BTreeSet::from_iter(tokens.chain(joins.iter().flat_map(column_names)));
+        sites.from_tables.iter().for_each(|table| _ = self.table_item(table, &mut taken_names));
+        functions.iter().for_each(|(call, item)| _ = self.function_item(*call, item, &mut taken_names));
         let mut found = BTreeSet::new();
         joins.iter().for_each(|join| _ = self.join_item(join, &mut found));
     }

@@ -308,11 +308,11 @@ impl Binder<'_> {
         if !path.contains(&PG_CATALOG) {
             path.insert(0, PG_CATALOG);
         }
-        let (first, gone) = (oids::of_object(INLINE_CODE).start + 1, || Error::internal("a bound object has gone"));
+        let (first, missing_error) = (oids::of_object(INLINE_CODE).start + 1, || Error::internal("a bound object has gone"));
         let oid = match &self.tree {
             Node::RuleStmt(_) => {
                 let new_rule =
-                    self.new.catalog().rules().find(|rule| object_of(rule.oid) == Some(self.id)).ok_or_else(gone)?;
+                    self.new.catalog().rules().find(|rule| object_of(rule.oid) == Some(self.id)).ok_or_else(missing_error)?;
                 let (relation, event, instead, qualified) =
                     (new_rule.relation, new_rule.event, new_rule.instead, new_rule.qualified);
                 let copy = NewRule { name: new_rule.name.clone(), relation, event, instead, qualified, text, path };
@@ -326,7 +326,7 @@ impl Binder<'_> {
                 catalog.to_mut().set_next_oid(first);
                 catalog
                     .to_mut()
-                    .create_function(Function { name, namespace: 0, body, ..function.ok_or_else(gone)?.clone() }, &[])?
+                    .create_function(Function { name, namespace: 0, body, ..function.ok_or_else(missing_error)?.clone() }, &[])?
             }
             _ => 0,
         };

@@ -292,11 +292,11 @@ impl<'a> ReferenceCollector<'a> {
             ExprKind::CoerceViaIo(operand, _) if is_written(operand) => self.found.conversions.push(expr.clone()),
             ExprKind::Const(value) => {
                 self.found.addresses.insert(match (value, expr.ty) {
-                    (Value::Oid(named), oid::REGCLASS) => Address::relation(*named),
-                    (Value::Oid(named), oid::REGTYPE) => Address::new(PG_TYPE, *named),
-                    (Value::Oid(named), oid::REGPROC | oid::REGPROCEDURE) => Address::new(PG_PROC, *named),
-                    (Value::Oid(named), oid::REGCONFIG) => Address::new(rupg_catalog::PG_TS_CONFIG, *named),
-                    (Value::Oid(named), oid::REGDICTIONARY) => Address::new(rupg_catalog::PG_TS_DICT, *named),
+                    (Value::Oid(object_oid), oid::REGCLASS) => Address::relation(*object_oid),
+                    (Value::Oid(object_oid), oid::REGTYPE) => Address::new(PG_TYPE, *object_oid),
+                    (Value::Oid(object_oid), oid::REGPROC | oid::REGPROCEDURE) => Address::new(PG_PROC, *object_oid),
+                    (Value::Oid(object_oid), oid::REGCONFIG) => Address::new(rupg_catalog::PG_TS_CONFIG, *object_oid),
+                    (Value::Oid(object_oid), oid::REGDICTIONARY) => Address::new(rupg_catalog::PG_TS_DICT, *object_oid),
                     _ => Address::new(PG_TYPE, expr.ty),
                 });
             }

@@ -63,10 +63,10 @@ fn follow_attributes(type_oid: u32, value: &mut Value, old: &Catalog, new: &Cata
             let mut fields = std::mem::take(&mut record.types).into_iter().zip(std::mem::take(&mut record.values));
             for (at, column) in after.columns.iter().enumerate() {
                 let field = before.columns.get(at).filter(|column| !column.dropped).and_then(|_| fields.next());
-                let (of, mut field) = field.unwrap_or((column.ty, Value::Null));
+                let (field_type, mut field) = field.unwrap_or((column.ty, Value::Null));
                 if !column.dropped {
-                    follow_attributes(of, &mut field, old, new);
-                    record.types.push(of);
+                    follow_attributes(field_type, &mut field, old, new);
+                    record.types.push(field_type);
                     record.values.push(field);
                 }
             }
@@ -277,10 +277,10 @@ impl<'a> Rewriter<'a> {
             self.references.fingerprint.constants.insert((literal.type_oid, text.clone()));
             texts.entry(at).or_default().insert(text);
             if let (
-                Value::Oid(named),
+                Value::Oid(object_oid),
                 oid::REGCLASS | oid::REGPROC | oid::REGPROCEDURE | oid::REGCONFIG | oid::REGDICTIONARY,
             ) = (&literal.value, literal.type_oid)
-                && let Some(id) = table_of(*named).or(object_of(*named))
+                && let Some(id) = table_of(*object_oid).or(object_of(*object_oid))
             {
                 self.source.append(at, &format!(" {}", aliases::marker(id)));
             }

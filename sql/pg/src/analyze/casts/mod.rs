@@ -99,17 +99,17 @@ fn check_function(cast: &Cast) -> Result<()> {
 /// Validates a cast WITHOUT FUNCTION. Fails with 0A000 unless the values of both types are stored as their text.
 fn check_binary(cast: &Cast) -> Result<()> {
     let both = [cast.source, cast.target];
-    let [source, target] = both.map(|of| types::row(of).map(|row| (row.len, row.by_val, row.align)));
-    let has_kind = |kind: u8| both.iter().any(|of| types::row(*of).is_some_and(|row| row.kind == kind));
+    let [source, target] = both.map(|type_oid| types::row(type_oid).map(|row| (row.len, row.by_val, row.align)));
+    let has_kind = |kind: u8| both.iter().any(|type_oid| types::row(*type_oid).is_some_and(|row| row.kind == kind));
     Err(match () {
-        _ if both.iter().all(|of| matches!(*of, oid::TEXT | oid::VARCHAR | oid::JSON | oid::XML)) => return Ok(()),
-        _ if both.iter().any(|of| base_type::exactly(*of).is_some()) => {
+        _ if both.iter().all(|type_oid| matches!(*type_oid, oid::TEXT | oid::VARCHAR | oid::JSON | oid::XML)) => return Ok(()),
+        _ if both.iter().any(|type_oid| base_type::exactly(*type_oid).is_some()) => {
             not_yet("a cast WITHOUT FUNCTION for a type of an extension")
         }
         _ if source != target => invalid("source and target data types are not physically compatible"),
         _ if has_kind(b'c') => invalid("composite data types are not binary-compatible"),
         _ if has_kind(b'e') => invalid("enum data types are not binary-compatible"),
-        _ if both.iter().any(|of| types::element(*of) != 0) => invalid("array data types are not binary-compatible"),
+        _ if both.iter().any(|type_oid| types::element(*type_oid) != 0) => invalid("array data types are not binary-compatible"),
         _ if has_kind(b'd') => invalid("domain data types must not be marked binary-compatible"),
         _ => not_yet("a cast WITHOUT FUNCTION between types other than text, varchar, json and xml"),
     })
@@ -173,7 +173,7 @@ impl AnalyzerCatalog {
         }
         let session_snapshot = SessionSnapshot::without_path();
         let _types = Runtime::naming(&session_snapshot, self);
-        let is_used = [cast.source, cast.target].iter().all(|of| types::base(*of) == *of);
+        let is_used = [cast.source, cast.target].iter().all(|type_oid| types::base(*type_oid) == *type_oid);
         let others = Vec::from_iter(
             (is_used && cast.func != 0 && has_string_side(cast)).then(|| REPLACES_CONVERSION.to_owned()),
         );
@@ -268,10 +268,10 @@ impl AnalyzerCatalog {
         let _types = Runtime::naming(session_snapshot, self);
         let side_of_kind = |kind: u8| {
             let sides = [("source", cast.source), ("target", cast.target)];
-            sides.into_iter().find(|(_, of)| types::row(*of).is_some_and(|row| row.kind == kind))
+            sides.into_iter().find(|(_, type_oid)| types::row(*type_oid).is_some_and(|row| row.kind == kind))
         };
-        if let Some((side, of)) = side_of_kind(b'p') {
-            let message = format!("{side} data type {} is a pseudo-type", types::name(of));
+        if let Some((side, type_oid)) = side_of_kind(b'p') {
+            let message = format!("{side} data type {} is a pseudo-type", types::name(type_oid));
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
         }
         match cast.method {
@@ -287,7 +287,7 @@ impl AnalyzerCatalog {
             let message = format!("cast from type {source} to type {target} already exists");
             return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
         }
-        let is_extension = |(_, of): &(&str, u32)| base_type::exactly(*of).is_some();
+        let is_extension = |(_, type_oid): &(&str, u32)| base_type::exactly(*type_oid).is_some();
         let Some((side, _)) = side_of_kind(b'd').filter(|side| !is_extension(side)) else {
             return check_supported(cast, &self.casts).map(|()| None);
         };

@@ -100,8 +100,8 @@ fn probed(operand: Node, number: usize) -> Node {
 
 /// Casts a value of any type to the type `to`, by way of `text`.
 fn retyped(operand: Node, to: u32) -> Node {
-    [oid::TEXT, to].into_iter().fold(operand, |operand, of| {
-        let name = TypeName { typeOid: of, typemod: -1, location: -1, ..TypeName::default() };
+    [oid::TEXT, to].into_iter().fold(operand, |operand, type_oid| {
+        let name = TypeName { typeOid: type_oid, typemod: -1, location: -1, ..TypeName::default() };
         Node::TypeCast(Box::new(TypeCast { arg: Some(operand), typeName: Some(Box::new(name)), location: -1 }))
     })
 }
@@ -113,7 +113,7 @@ fn completed(rule: &Rule, known_types: &[Option<u32>]) -> Vec<u32> {
         (Rule::Operator(_), [_, Some(second), ..]) => *second,
         _ => oid::UNKNOWN,
     };
-    known_types.iter().map(|of| of.unwrap_or(guess)).collect()
+    known_types.iter().map(|type_oid| type_oid.unwrap_or(guess)).collect()
 }
 
 /// Gives each output column its name as an alias, which a probe around its expression would hide.
@@ -138,7 +138,7 @@ impl Subject<'_> {
             }
             Node::ParamRef(parameter) => {
                 let declared = self.declared?.get((parameter.number.unsigned_abs() as usize).wrapping_sub(1));
-                declared.is_none_or(|of| matches!(*of, 0 | oid::UNKNOWN)).then_some(oid::UNKNOWN)
+                declared.is_none_or(|type_oid| matches!(*type_oid, 0 | oid::UNKNOWN)).then_some(oid::UNKNOWN)
             }
             Node::RowExpr(_) => Some(oid::RECORD),
             Node::SetToDefault(_) | Node::CurrentOfExpr(_) => Some(oid::UNKNOWN),

@@ -317,9 +317,9 @@ impl SiteCollector<'_> {
         let (mut operands, mut argument_names) = (Vec::new(), Vec::new());
         for argument in function.args.iter_mut().flatten() {
             match argument {
-                Node::NamedArgExpr(named) => {
-                    argument_names.extend(named.name.as_deref().map(str::to_owned));
-                    operands.extend(&mut named.arg);
+                Node::NamedArgExpr(named_arg) => {
+                    argument_names.extend(named_arg.name.as_deref().map(str::to_owned));
+                    operands.extend(&mut named_arg.arg);
                 }
                 positional => operands.push(positional),
             }
@@ -399,20 +399,20 @@ impl SiteCollector<'_> {
             let name = Vec::from_iter(table.schemaname.as_deref().into_iter().chain(table.relname.as_deref()));
             rupg_analyze::row_type_fields(self.env, rupg_analyze::relation_row_type(self.env, &name).ok()??)
         });
-        fields.into_iter().flatten().map(|(name, of, _)| (name, of)).collect()
+        fields.into_iter().flatten().map(|(name, column_type, _)| (name, column_type)).collect()
     }
 
     /// Returns the type of each column that a list names, or of the element that it subscripts; 0 if that is unknown.
     fn assigned_types(columns: &[(String, u32)], list: &mut List) -> Vec<u32> {
         let type_of = |target: &mut ResTarget| {
-            let of = columns
+            let column_type = columns
                 .iter()
                 .find(|(name, _)| target.name.as_deref() == Some(name.as_str()))
                 .map_or(0, |column| column.1);
             let is_index = |step: &Option<Node>| matches!(step, Some(Node::A_Indices(index)) if !index.is_slice);
             match &target.indirection[..] {
-                [] => of,
-                steps if steps.iter().all(is_index) => types::element(types::base(of)),
+                [] => column_type,
+                steps if steps.iter().all(is_index) => types::element(types::base(column_type)),
                 _ => 0,
             }
         };

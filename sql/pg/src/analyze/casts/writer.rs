@@ -101,8 +101,8 @@ impl AnalyzerCatalog {
 
     /// Returns the texts that apply a cast when they stand before and after an expression.
     fn spelling(&self, conversion: Conversion<'_>, is_explicit: bool) -> Result<(String, String)> {
-        let (cast, gone) = (conversion.cast, || Error::internal("a part of a cast has gone"));
-        let row = builtin::type_by_oid(cast.target).ok_or_else(gone)?;
+        let (cast, missing_error) = (conversion.cast, || Error::internal("a part of a cast has gone"));
+        let row = builtin::type_by_oid(cast.target).ok_or_else(missing_error)?;
         let target = full_name(self.catalog(), row.namespace, row.name);
         let brackets = if conversion.is_array { "[]" } else { "" };
         let target = target.unwrap_or_else(|| qualified("pg_catalog", row.name)) + brackets;
@@ -114,7 +114,7 @@ impl AnalyzerCatalog {
             }
             function => {
                 let schema = object_of(function).map_or_else(|| "pg_catalog".to_owned(), aliases::schema);
-                let row = builtin::proc_by_oid(function).ok_or_else(gone)?;
+                let row = builtin::proc_by_oid(function).ok_or_else(missing_error)?;
                 match qualified(&schema, row.name) {
                     name if row.rettype == cast.target => (format!(" {name}("), ")".to_owned()),
                     name => (format!(" CAST({name}("), format!(") AS {target})")),

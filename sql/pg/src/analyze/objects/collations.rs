@@ -220,10 +220,10 @@ impl AnalyzerCatalog {
         drop: &DropStmt,
         session_snapshot: &SessionSnapshot,
     ) -> Result<(Vec<Address>, Vec<Error>)> {
-        let (mut named, mut notices) = (Vec::new(), Vec::new());
+        let (mut addresses, mut notices) = (Vec::new(), Vec::new());
         for name in drop.objects.iter().map(|object| name_in(object.as_ref())) {
             match self.user_collation(&name, session_snapshot) {
-                Ok(oid) => named.push(Address::new(PG_COLLATION, oid)),
+                Ok(oid) => addresses.push(Address::new(PG_COLLATION, oid)),
                 Err(error) if drop.missing_ok && error.state() == SqlState::UNDEFINED_OBJECT => {
                     let is_known = |schema: &&String| {
                         matches!(schema.as_str(), "public" | "pg_catalog")
@@ -241,7 +241,7 @@ impl AnalyzerCatalog {
                 Err(error) => return Err(error),
             }
         }
-        Ok((named, notices))
+        Ok((addresses, notices))
     }
 
     /// Takes the collation out of CREATE DOMAIN, which the rupg library would reject. Fails with 0A000 for a collation
@@ -322,10 +322,10 @@ impl AnalyzerCatalog {
         schemas: &[String],
     ) -> Result<Option<Collation>> {
         crate::catalog::types::use_names(self);
-        let named = name.map(|name| self.find_collation(name, schemas)).transpose()?;
-        match (self.type_collation(type_oid), named) {
+        let explicit_collation = name.map(|name| self.find_collation(name, schemas)).transpose()?;
+        match (self.type_collation(type_oid), explicit_collation) {
             (None, Some(_)) => Err(not_collatable(type_oid)),
-            (of_type, named) => Ok(named.or(of_type)),
+            (of_type, explicit_collation) => Ok(explicit_collation.or(of_type)),
         }
     }
 
@@ -340,8 +340,8 @@ impl AnalyzerCatalog {
         };
         let (Ok(old), Ok(new)) = (before.view_collations(id, session_snapshot), new) else { return Ok(()) };
         let of_type = |type_oid: u32| self.type_collation(type_oid).map(|collation| collation.oid);
-        for (at, (name, of, _)) in before.columns_of_view(id).into_iter().enumerate() {
-            let [from, to] = [&old, &new].map(|all| all.get(at).and_then(|column| column.collation).or(of_type(of)));
+        for (at, (name, column_type, _)) in before.columns_of_view(id).into_iter().enumerate() {
+            let [from, to] = [&old, &new].map(|all| all.get(at).and_then(|column| column.collation).or(of_type(column_type)));
             if let (Some(from), Some(to), true) = (from, to, from != to) {
                 let (from, to) = (before.collation_name(from), self.collation_name(to));
                 let message = format!("cannot change collation of view column \"{name}\" from \"{from}\" to \"{to}\"");

@@ -223,10 +223,10 @@ impl AnalyzerCatalog {
             };
             let left = addresses(after.catalog(), |_| true);
             let is_schema = drop.removeType == ObjectType::OBJECT_SCHEMA;
-            let gone = before.iter().filter(|old| !left.contains(old) && (old.class == PG_NAMESPACE) == is_schema);
+            let deleted = before.iter().filter(|old| !left.contains(old) && (old.class == PG_NAMESPACE) == is_schema);
             let reach = |old: &&Address| self.catalog().deletions(&[old.inside()]).map_or(0, |all| all.len());
             let public = after.catalog().schema_dropped(PUBLIC) && !self.catalog().schema_dropped(PUBLIC);
-            match gone.max_by_key(reach).copied().or(public.then(|| Address::new(PG_NAMESPACE, PUBLIC))) {
+            match deleted.max_by_key(reach).copied().or(public.then(|| Address::new(PG_NAMESPACE, PUBLIC))) {
                 Some(address) => named.push(address),
                 None if outcome.iter().any(|notice| notice.message().ends_with("skipping")) => {
                     notices.append(&mut outcome)
@@ -241,9 +241,9 @@ impl AnalyzerCatalog {
     /// type's attribute or a domain's constraint.
     pub fn without(&self, part: Address) -> Result<AnalyzerCatalog> {
         let (mut names, mut catalog) = (self.clone(), Catalog::clone(self.catalog()));
-        let gone =
+        let deleted =
             catalog.deletions(&[part.inside()]).map_err(|_| Error::internal("a part cannot be dropped alone"))?;
-        catalog.remove(&gone)?;
+        catalog.remove(&deleted)?;
         names.set_catalog(catalog);
         Ok(names)
     }

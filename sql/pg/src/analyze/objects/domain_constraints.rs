@@ -49,8 +49,8 @@ impl AnalyzerCatalog {
     fn find_domain_constraint(&self, domain: &List, name: &str, session_snapshot: &SessionSnapshot) -> Result<u32> {
         let text = Vec::from_iter(strings(domain).map(quoted)).join(".");
         let found = rupg_analyze::parse_type(&text, &Runtime::naming(session_snapshot, self))?;
-        let (of, _) = found.map_err(|error| error.with_position(None))?;
-        let constraint = self.catalog().constraints_of_domain(of).find(|candidate| candidate.name == name);
+        let (type_oid, _) = found.map_err(|error| error.with_position(None))?;
+        let constraint = self.catalog().constraints_of_domain(type_oid).find(|candidate| candidate.name == name);
         constraint.map(|constraint| constraint.oid).ok_or_else(|| {
             let domain = Vec::from_iter(strings(domain)).join(".");
             Error::new(SqlState::UNDEFINED_OBJECT, format!("constraint \"{name}\" for domain {domain} does not exist"))

@@ -99,30 +99,30 @@ impl AnalyzerCatalog {
 
     /// Generates the statements that create the object with this id, with qualified names and without its comment.
     pub(crate) fn generated_statements(&self, id: u32) -> Result<Vec<String>> {
-        let gone = || Error::internal(format!("object {id} has gone"));
-        let (object, oid) = (self.object(id).ok_or_else(gone)?, oid_of_relation(id));
+        let missing_error = || Error::internal(format!("object {id} has gone"));
+        let (object, oid) = (self.object(id).ok_or_else(missing_error)?, oid_of_relation(id));
         let name = qualified(&object.schema, &object.name);
         match object.kind {
-            ObjectKind::Cast => self.cast_statement(id).map(|text| vec![text]).ok_or_else(gone),
+            ObjectKind::Cast => self.cast_statement(id).map(|text| vec![text]).ok_or_else(missing_error),
             ObjectKind::OperatorClass | ObjectKind::OperatorFamily => {
-                self.class_or_family_statements(id).ok_or_else(gone)
+                self.class_or_family_statements(id).ok_or_else(missing_error)
             }
             ObjectKind::Statistics => {
-                let create = self.statistics_statement(oid)?.ok_or_else(gone)?;
+                let create = self.statistics_statement(oid)?.ok_or_else(missing_error)?;
                 let target = self.catalog().stat_ext(oid).and_then(|row| row.target);
                 let target = target.map(|target| format!("ALTER STATISTICS {name} SET STATISTICS {target}"));
                 Ok(std::iter::once(create).chain(target).collect())
             }
-            _ => text_search::statements(self.catalog(), oid, &name).ok_or_else(gone),
+            _ => text_search::statements(self.catalog(), oid, &name).ok_or_else(missing_error),
         }
     }
 
     /// Returns the definition of the statistics object with this id. Its expressions qualify the names that are not
     /// found in `schemas`.
     pub fn statistics_definition(&self, id: u32, schemas: &[String]) -> Result<StatisticsDefinition> {
-        let gone = || Error::internal(format!("object {id} has gone"));
-        let row = self.catalog().stat_ext(oid_of_relation(id)).ok_or_else(gone)?;
-        let relation = self.catalog().relation(row.relation).ok_or_else(gone)?;
+        let missing_error = || Error::internal(format!("object {id} has gone"));
+        let row = self.catalog().stat_ext(oid_of_relation(id)).ok_or_else(missing_error)?;
+        let relation = self.catalog().relation(row.relation).ok_or_else(missing_error)?;
         let columns = row.keys.iter().filter_map(|number| relation.column(*number)).map(|column| column.name.clone());
         let expressions = match self.shown_statistics(STATISTICS_EXPRESSIONS, row.oid, schemas)? {
             Value::Array(all) => all.values.iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect(),
@@ -139,10 +139,10 @@ impl AnalyzerCatalog {
     /// Returns a name for the copy of a statistics object on the table `table`, which is none of `taken`, and the part
     /// of its CREATE STATISTICS between the name and FROM.
     pub fn copy_of_statistics(&self, id: u32, table: &str, taken_names: &[String]) -> Result<(String, String)> {
-        let gone = || Error::internal(format!("object {id} has gone"));
-        let row = self.catalog().stat_ext(oid_of_relation(id)).ok_or_else(gone)?;
+        let missing_error = || Error::internal(format!("object {id} has gone"));
+        let row = self.catalog().stat_ext(oid_of_relation(id)).ok_or_else(missing_error)?;
         let Value::Text(keys) = self.shown_statistics(STATISTICS_COLUMNS, row.oid, &[])? else {
-            return Err(gone());
+            return Err(missing_error());
         };
         let StatisticsDefinition { mut columns, expressions, .. } = self.statistics_definition(id, &[])?;
         columns.extend(expressions.iter().map(|_| "expr".to_owned()));
@@ -154,7 +154,7 @@ impl AnalyzerCatalog {
         let kinds =
             Vec::from_iter(kinds.iter().filter(|(letter, _)| row.kinds.contains(letter)).map(|(_, kind)| *kind));
         let kinds = if kinds.is_empty() { String::new() } else { format!("({}) ", kinds.join(", ")) };
-        Ok((names.find(|name| !taken_names.contains(name)).ok_or_else(gone)?, format!("{kinds}ON {keys}")))
+        Ok((names.find(|name| !taken_names.contains(name)).ok_or_else(missing_error)?, format!("{kinds}ON {keys}")))
     }
 
     /// Returns the words after COMMENT ON for one of these objects; `None` for any other address.

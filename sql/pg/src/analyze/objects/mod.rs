@@ -161,8 +161,8 @@ fn entries(catalog: &Catalog) -> BTreeMap<(bool, u32), Vec<Entry>> {
     let mut found: BTreeMap<(bool, u32), Vec<Entry>> = BTreeMap::new();
     let mut add = |oid: u32, entry: Entry| {
         let table = table_of(oid).map(|id| (true, id));
-        if let Some(of) = object_of(oid).map(|id| (false, id)).or(table) {
-            found.entry(of).or_default().push(entry);
+        if let Some(owner_key) = object_of(oid).map(|id| (false, id)).or(table) {
+            found.entry(owner_key).or_default().push(entry);
         }
     };
     catalog.schemas().for_each(|schema| add(schema.oid, Entry::Schema(schema.clone())));
@@ -179,17 +179,17 @@ fn entries(catalog: &Catalog) -> BTreeMap<(bool, u32), Vec<Entry>> {
     catalog.aggregates().for_each(|aggregate| add(aggregate.function, Entry::Other(format!("{aggregate:?}"))));
     let of_domains = catalog.constraints().filter(|constraint| constraint.domain != 0);
     of_domains.for_each(|constraint| add(constraint.domain, Entry::Other(constraint.name.clone())));
-    for (of, text) in catalog.descriptions() {
-        let owner = match of.class {
+    for (subject, text) in catalog.descriptions() {
+        let owner = match subject.class {
             // Attribute a constraint's comment to the constraint's table or domain. Check that the constraint still
             // exists, because the rupg library keeps comments of dropped constraints.
             PG_CONSTRAINT => {
-                let owner = catalog.constraint(of.oid).map(|constraint| constraint.relation.max(constraint.domain));
+                let owner = catalog.constraint(subject.oid).map(|constraint| constraint.relation.max(constraint.domain));
                 owner.filter(|owner| catalog.relation(*owner).is_some() || catalog.type_by_oid(*owner).is_some())
             }
-            _ => Some(of.oid),
+            _ => Some(subject.oid),
         };
-        owner.into_iter().for_each(|owner| add(owner, Entry::Other(format!("{of:?}: {text}"))));
+        owner.into_iter().for_each(|owner| add(owner, Entry::Other(format!("{subject:?}: {text}"))));
     }
     found
 }
@@ -319,7 +319,7 @@ fn reconstruct_object(catalog: &Catalog, id: u32) -> Option<Object> {
         .or_else(of_rule)
         .or_else(of_type)
         .or_else(function)
-        .or_else(|| identity(catalog, id).map(|(kind, of, name)| (kind, schema(of), name.to_owned())))
+        .or_else(|| identity(catalog, id).map(|(kind, namespace, name)| (kind, schema(namespace), name.to_owned())))
         .or_else(operator)
         .or_else(class)?;
     let made_of = catalog.depends().iter().filter(|row| room.contains(&row.object.oid)).map(|row| row.referenced.oid);
@@ -398,15 +398,15 @@ impl AnalyzerCatalog {
         let parsed = statements.iter().map(|text| parse(text)).collect::<Result<Vec<_>>>()?;
         // The stored statements may create the object in one schema and then move it with SET SCHEMA. If the first
         // schema has since been dropped, recreate it temporarily so that the statements can run.
-        let former = qualifiers::former_schemas(statements)?.map(|named| named.into_iter().chain(path.iter().cloned()));
+        let former = qualifiers::former_schemas(statements)?.map(|former_names| former_names.into_iter().chain(path.iter().cloned()));
         let is_gone =
             |name: &String| name != "public" && name != "pg_catalog" && self.catalog().schema_by_name(name).is_none();
-        let gone = BTreeSet::from_iter(former.into_iter().flatten().filter(is_gone));
-        gone.iter().try_for_each(|schema| self.add_schema(schema))?;
+        let missing_schemas = BTreeSet::from_iter(former.into_iter().flatten().filter(is_gone));
+        missing_schemas.iter().try_for_each(|schema| self.add_schema(schema))?;
         self.add_parsed(id, parsed.into_iter().flatten(), path)?;
         // Drop the temporarily recreated schemas again. Errors are ignored: a DROP fails if the object is still in that
         // schema, and the schema is then needed.
-        gone.iter().for_each(|schema| _ = self.make(&format!("DROP SCHEMA {}", crate::parse::parsed::quoted(schema))));
+        missing_schemas.iter().for_each(|schema| _ = self.make(&format!("DROP SCHEMA {}", crate::parse::parsed::quoted(schema))));
         Ok(())
     }
 

@@ -313,7 +313,7 @@ impl AnalyzerCatalog {
     fn items(&self, members: &Members<'_>) -> Option<Vec<String>> {
         let catalog = self.catalog();
         let types = |left: u32, right: u32| {
-            let [left, right] = [left, right].map(|of| self.name_at(Address::new(PG_TYPE, of), &[]));
+            let [left, right] = [left, right].map(|type_oid| self.name_at(Address::new(PG_TYPE, type_oid), &[]));
             Some(format!("({}, {})", left?, right?))
         };
         let operator = |row: &&AmOp| {
@@ -369,10 +369,10 @@ impl AnalyzerCatalog {
         let all = (built_in.map(|row| (row.oid, row.method, row.namespace, row.name)))
             .chain(classes.filter(|_| is_class))
             .chain(families.filter(|_| !is_class));
-        let named =
+        let same_name =
             Vec::from_iter(all.filter(|(_, row_method, _, own_name)| *row_method == method && *own_name == name));
         path.into_iter().find_map(|namespace| {
-            named.iter().find(|(_, _, row_namespace, _)| *row_namespace == namespace).map(|row| row.0)
+            same_name.iter().find(|(_, _, row_namespace, _)| *row_namespace == namespace).map(|row| row.0)
         })
     }
 

@@ -53,7 +53,7 @@ fn check_returning_list(list: &Query, relation: &Relation, runtime: &Runtime<'_>
     let mut columns = relation.columns.iter().filter(|column| !column.dropped);
     for (number, entry) in (1..).zip(list.targets.iter().filter(|target| !target.junk).map(|target| &target.expr)) {
         let column = columns.next().ok_or_else(|| invalid("RETURNING list has too many entries"))?;
-        let (what, modifiers) = match entry.ty == column.ty {
+        let (property, modifiers) = match entry.ty == column.ty {
             false => ("type", [-1, -1]),
             true if entry.typmod == column.typmod || entry.typmod.min(column.typmod) < 0 => continue,
             true => ("size", [entry.typmod, column.typmod]),
@@ -64,7 +64,7 @@ fn check_returning_list(list: &Query, relation: &Relation, runtime: &Runtime<'_>
         };
         let (actual, expected) = (type_name(entry.ty, modifiers[0]), type_name(column.ty, modifiers[1]));
         return Err(invalid(format!(
-            "RETURNING list's entry {number} has different {what} from column \"{}\"",
+            "RETURNING list's entry {number} has different {property} from column \"{}\"",
             column.name
         ))
         .with_detail(format!("RETURNING list entry has type {actual}, but column has type {expected}.")));

@@ -179,8 +179,8 @@ pub(crate) fn script_edits(text: &str, scope: &NameScope<'_>) -> Edits {
 pub(crate) fn sql_body(function: &Function, env: &dyn Env) -> Option<String> {
     let mut scope = NameScope::new(env, &function.argtypes);
     let is_input = |at: &usize| !matches!(function.argmodes.get(*at), Some(b'o' | b't'));
-    for (at, of) in (0..function.argnames.len()).filter(is_input).zip(&function.argtypes) {
-        scope.declare(&function.argnames[at], *of);
+    for (at, argument_type) in (0..function.argnames.len()).filter(is_input).zip(&function.argtypes) {
+        scope.declare(&function.argnames[at], *argument_type);
     }
     let source = stored_in_lists::spell_out(&function.src);
     let marked = crate::parse::collate::marked_with(&source, &|statement| literal_types(statement, &scope));

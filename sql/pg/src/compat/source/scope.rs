@@ -207,18 +207,18 @@ impl<'a> NameScope<'a> {
 
     /// The columns of a FROM item.
     pub(crate) fn columns(&self, item: &Node) -> Columns {
-        let of = |part: &Option<Node>| Vec::from_iter(part.iter().flat_map(|part| self.columns(part)));
+        let columns_of = |part: &Option<Node>| Vec::from_iter(part.iter().flat_map(|part| self.columns(part)));
         let columns = match item {
             Node::RangeVar(table) => self.table_columns(table).unwrap_or_else(|| vec![None]),
             Node::RangeSubselect(query) => query.subquery.iter().flat_map(|query| self.output(query)).collect(),
-            Node::RangeTableSample(sample) => of(&sample.relation),
+            Node::RangeTableSample(sample) => columns_of(&sample.relation),
             Node::RangeFunction(function) => self.function_columns(function),
             Node::RangeTableFunc(table) => Vec::from_iter(table.columns.iter().map(|column| match column {
                 Some(Node::RangeTableFuncCol(column)) => column.colname.as_deref().map(str::to_owned),
                 _ => None,
             })),
             Node::JoinExpr(join) => {
-                let (left, right) = (of(&join.larg), of(&join.rarg));
+                let (left, right) = (columns_of(&join.larg), columns_of(&join.rarg));
                 let mut merged = renamed(Vec::new(), &join.usingClause);
                 merged.extend(left.iter().filter(|column| join.isNatural && right.contains(column)).cloned());
                 let others = left.into_iter().chain(right).filter(|column| !merged.contains(column));
@@ -318,7 +318,7 @@ impl<'a> NameScope<'a> {
     /// Analyses a query or a write that may read the parameters and variables in scope. With `infers_parameters`, it may
     /// have undeclared parameters. `None` if the analysis fails.
     pub(crate) fn analyze_statement(&self, statement: &Node, infers_parameters: bool) -> Option<rupg_analyze::Query> {
-        let types = self.parameters.iter().map(|of| if *of == 0 { oid::UNKNOWN } else { *of }).collect();
+        let types = self.parameters.iter().map(|parameter_type| if *parameter_type == 0 { oid::UNKNOWN } else { *parameter_type }).collect();
         let query = rupg_analyze::analyze(statement, self.env, &Params { types, variable: infers_parameters });
         query.or_else(|_| rupg_analyze::analyze_with(statement, self.env, &Params::default(), self)).ok()
     }

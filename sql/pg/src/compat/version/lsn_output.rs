@@ -43,8 +43,8 @@ pub(crate) fn printable(type_oid: u32, value: &Value) -> (u32, Cow<'_, Value>) {
 /// Returns `None` if they contain no `pg_lsn`.
 pub(crate) fn printable_arguments(types: &[u32], arguments: &[Value]) -> Option<(Vec<u32>, Vec<Value>)> {
     let typed = || types.iter().zip(arguments);
-    let changed = typed().map(|(of, value)| printable(*of, value)).map(|(of, value)| (of, value.into_owned()));
-    typed().any(|(of, value)| contains(*of, value)).then(|| changed.unzip())
+    let changed = typed().map(|(value_type, value)| printable(*value_type, value)).map(|(value_type, value)| (value_type, value.into_owned()));
+    typed().any(|(value_type, value)| contains(*value_type, value)).then(|| changed.unzip())
 }
 
 fn contains(type_oid: u32, value: &Value) -> bool {
@@ -53,10 +53,10 @@ fn contains(type_oid: u32, value: &Value) -> bool {
         Value::Bytea(bytes) => is_statistics_text(type_oid, bytes),
         Value::Record(_) if type_oid == oid::ANYARRAY => true,
         Value::Array(array) => {
-            let of = element(base_type(type_oid));
-            may_contain(of) && array.values.iter().flatten().any(|item| contains(of, item))
+            let element_type = element(base_type(type_oid));
+            may_contain(element_type) && array.values.iter().flatten().any(|item| contains(element_type, item))
         }
-        Value::Record(row) => row.types.iter().zip(&row.values).any(|(of, field)| contains(*of, field)),
+        Value::Record(row) => row.types.iter().zip(&row.values).any(|(field_type, field)| contains(*field_type, field)),
         _ => false,
     }
 }
@@ -79,10 +79,10 @@ fn substitute(type_oid: u32, value: &mut Value) -> u32 {
             return oid::TEXT;
         }
         Value::Record(row) if base_oid == oid::ANYARRAY => {
-            let of = row.types.first().copied().unwrap_or(oid::TEXT_ARRAY);
+            let first_type = row.types.first().copied().unwrap_or(oid::TEXT_ARRAY);
             row.values.truncate(1);
             *value = row.values.pop().unwrap_or(Value::Null);
-            return substitute(of, value);
+            return substitute(first_type, value);
         }
         Value::Array(array) => {
             array.values.iter_mut().flatten().for_each(|item| _ = substitute(element(base_oid), item));
@@ -91,7 +91,7 @@ fn substitute(type_oid: u32, value: &mut Value) -> u32 {
             }
         }
         Value::Record(row) => {
-            row.types.iter_mut().zip(&mut row.values).for_each(|(of, field)| *of = substitute(*of, field))
+            row.types.iter_mut().zip(&mut row.values).for_each(|(field_type, field)| *field_type = substitute(*field_type, field))
         }
         _ => {}
     }

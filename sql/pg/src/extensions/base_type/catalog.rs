@@ -250,5 +250,5 @@ pub(crate) fn refusal(error: &Error) -> Option<Error> {
         is_about("invalid input value for enum ").map(|name| format!("an implicit cast to {name} in this place"));
     let subscript = || is_about("cannot subscript type ").map(|name| format!("a subscript of type {name}"));
     let missing = || crate::extensions::vector::missing_feature(error).map(str::to_owned);
-    cast.or_else(subscript).or_else(missing).map(|what| not_yet(&what).with_position(error.position()))
+    cast.or_else(subscript).or_else(missing).map(|feature| not_yet(&feature).with_position(error.position()))
 }

@@ -26,13 +26,13 @@ pub(super) fn change_each(type_oid: u32, value: &mut Value, change: Change<'_>, 
             }
         }
         Value::Array(array) => {
-            let of = element(type_oid).unwrap_or_default();
-            array.values.iter_mut().flatten().try_for_each(|value| change_each(of, value, change, field))?;
+            let element_type = element(type_oid).unwrap_or_default();
+            array.values.iter_mut().flatten().try_for_each(|value| change_each(element_type, value, change, field))?;
         }
         Value::Record(record) => {
-            for (of, value) in record.types.iter_mut().zip(&mut record.values) {
-                change_each(*of, value, change, field)?;
-                *of = field(*of);
+            for (field_type, value) in record.types.iter_mut().zip(&mut record.values) {
+                change_each(*field_type, value, change, field)?;
+                *field_type = field(*field_type);
             }
         }
         _ => {}
@@ -46,7 +46,7 @@ pub(crate) fn fit(type_oid: u32, mut value: Value, type_mod: i32) -> Result<Valu
         Some(modifier) if type_mod >= 0 => (modifier.fit)(text, type_mod).map(|()| None),
         _ => Ok(None),
     };
-    change_each(type_oid, &mut value, &check, |of| of)?;
+    change_each(type_oid, &mut value, &check, |field_type| field_type)?;
     Ok(value)
 }
 
@@ -122,6 +122,6 @@ pub(crate) fn sendable(type_oid: u32, value: &Value) -> Result<Cow<'_, Value>> {
         return Ok(Cow::Borrowed(value));
     }
     let mut value = value.clone();
-    change_each(type_oid, &mut value, &|base, text| Ok(Some(Value::Bytea((base.send)(text)?))), |of| of)?;
+    change_each(type_oid, &mut value, &|base, text| Ok(Some(Value::Bytea((base.send)(text)?))), |field_type| field_type)?;
     Ok(Cow::Owned(value))
 }

@@ -137,12 +137,12 @@ fn cast(expr: &mut Expr, pass: &LoweringPass<'_>) -> Result<()> {
 }
 
 fn key(expr: Expr) -> Expr {
-    let gives = match runtime::key_type(expr.ty) {
+    let result_type = match runtime::key_type(expr.ty) {
         result_type if result_type != expr.ty => result_type,
         _ if element(expr.ty).is_some() => oid::RECORD_ARRAY,
         _ => oid::RECORD,
     };
-    Function::Key.call(vec![expr], gives)
+    Function::Key.call(vec![expr], result_type)
 }
 
 /// Builds an expression that computes the sort key of `expr`, for a query that also computes `expr` itself. `expr` is
@@ -297,28 +297,28 @@ impl LoweringPass<'_> {
     /// branch gets one extra output column per such column, which computes the key.
     fn set_operation(&self, query: &mut Query) -> Result<()> {
         let Some(op) = &mut query.set_op else { return Ok(()) };
-        for (at, (of, _)) in op.columns.clone().into_iter().enumerate() {
+        for (at, (column_type, _)) in op.columns.clone().into_iter().enumerate() {
             let mut is_compared = false;
             each_operation(op, &mut |op| is_compared |= !op.groups.is_empty() && self.contains(op.columns[at].0));
             if !is_compared {
                 continue;
             }
-            let (place, mut gives) = (op.columns.len(), of);
+            let (place, mut result_type) = (op.columns.len(), column_type);
             for relation in &mut query.relations {
                 let Some(member) = &mut relation.subquery else { continue };
-                if !self.contains(of) || !member.grouping_sets.is_empty() {
+                if !self.contains(column_type) || !member.grouping_sets.is_empty() {
                     return Err(not_yet(
                         "a set operation that mixes citext and text, or has grouping sets with a type of an extension",
                     ));
                 }
                 let expr = key_beside(&member.targets[at].expr)?;
-                gives = expr.ty;
+                result_type = expr.ty;
                 member.targets.insert(place, Target { name: String::new(), expr, origin: None, junk: false });
                 items(member).filter(|item| item.target >= place).for_each(|item| item.target += 1);
-                relation.columns.push(Column { name: String::new(), ty: gives, typmod: -1, not_null: false });
+                relation.columns.push(Column { name: String::new(), ty: result_type, typmod: -1, not_null: false });
             }
             each_operation(op, &mut |op| {
-                op.columns.push((gives, -1));
+                op.columns.push((result_type, -1));
                 op.groups.iter_mut().filter(|item| item.target == at).for_each(|item| item.target = place);
             });
         }

@@ -112,23 +112,23 @@ fn function(catalog: &Catalog, name: &str, leading: &[u32]) -> Option<u32> {
 /// functions, so those of `text` stand in.
 pub(crate) fn operators(catalog: &Catalog) -> Vec<TypeOperator> {
     let mut all = Vec::new();
-    for of in installed(catalog) {
-        let count = match of.name.as_str() {
+    for installed_type in installed(catalog) {
+        let count = match installed_type.name.as_str() {
             "lquery" | "ltxtquery" => 0,
             "hstore" => 2,
             _ => COMPARISONS.len(),
         };
-        let compared = COMPARISONS[..count].iter().map(|(name, end)| (*name, format!("{}_{end}", of.name), of.oid));
+        let compared = COMPARISONS[..count].iter().map(|(name, end)| (*name, format!("{}_{end}", installed_type.name), installed_type.oid));
         let mut operators = Vec::from_iter(compared);
-        if of.name == "citext" {
+        if installed_type.name == "citext" {
             for (names, right) in
-                [(&PATTERN_COMPARISONS[..], of.oid), (&MATCHES[..], of.oid), (&MATCHES[..], oid::TEXT)]
+                [(&PATTERN_COMPARISONS[..], installed_type.oid), (&MATCHES[..], installed_type.oid), (&MATCHES[..], oid::TEXT)]
             {
                 operators.extend(names.iter().map(|(name, function)| (*name, (*function).to_owned(), right)));
             }
         }
         let operators =
-            Vec::from_iter((of.oid + FIRST_OPERATOR..).zip(operators).filter_map(|(oid, (name, function, right))| {
+            Vec::from_iter((installed_type.oid + FIRST_OPERATOR..).zip(operators).filter_map(|(oid, (name, function, right))| {
                 let like =
                     builtin::operators_named(name).find(|row| (row.left, row.right) == (oid::TEXT, oid::TEXT))?;
                 Some((oid, like, function, right))
@@ -139,9 +139,9 @@ pub(crate) fn operators(catalog: &Catalog) -> Vec<TypeOperator> {
             TypeOperator {
                 oid: *oid,
                 like: like.oid,
-                namespace: of.namespace,
-                operands: [of.oid, *right],
-                function: function(catalog, name, &[of.oid, *right]).unwrap_or(like.code),
+                namespace: installed_type.namespace,
+                operands: [installed_type.oid, *right],
+                function: function(catalog, name, &[installed_type.oid, *right]).unwrap_or(like.code),
                 partners: [like.commutator, like.negator]
                     .map(|partner_oid| partner(partner_oid).map_or(0, |other| other.0)),
             }

@@ -25,7 +25,7 @@ pub(crate) fn input(type_oid: u32, text: &str, parsed: Result<Value>, session: &
     let (name, operands) = match signature(text, session) {
         _ if is_final => return parsed,
         _ if type_oid == oid::REGOPER => (text, None),
-        Some((name, operands)) if operands.iter().any(|of| exactly(*of).is_some()) => (name, Some(operands)),
+        Some((name, operands)) if operands.iter().any(|operand_type| exactly(*operand_type).is_some()) => (name, Some(operands)),
         _ => return parsed,
     };
     let parts = rupg_types::qualified_name_list(name).unwrap_or_default();
@@ -68,7 +68,7 @@ pub(crate) fn output(type_oid: u32, operator: u32, session: &dyn Session) -> Opt
             (if is_visible { name.to_owned() } else { qualified }, member.operands)
         }
     };
-    let [left, right] = operands.map(|of| if of == 0 { Some("NONE".to_owned()) } else { text(oid::REGTYPE, of) });
+    let [left, right] = operands.map(|operand_type| if operand_type == 0 { Some("NONE".to_owned()) } else { text(oid::REGTYPE, operand_type) });
     Some(format!("{name}({},{})", left?, right?))
 }
 

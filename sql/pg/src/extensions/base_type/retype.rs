@@ -186,7 +186,7 @@ impl RetypePass<'_> {
     /// is where some branch yields `citext`, and no branch yields an explicitly typed `text`.
     fn set_operation(&mut self, query: &mut Query) {
         let Some(op) = &mut query.set_op else { return };
-        for (at, (plain, _)) in op.columns.clone().into_iter().enumerate().filter(|(_, (of, _))| is_plain(*of)) {
+        for (at, (plain, _)) in op.columns.clone().into_iter().enumerate().filter(|(_, (column_type, _))| is_plain(*column_type)) {
             let members = query.relations.iter_mut().filter_map(|relation| relation.subquery.as_mut());
             let targets = members.filter_map(|member| member.targets.get_mut(at));
             let mut exprs: Vec<&mut Expr> = targets.map(|target| &mut target.expr).collect();
@@ -214,11 +214,11 @@ impl RetypePass<'_> {
         for part in [&op.left, &op.right] {
             part.each_leaf(&mut |at| members.extend(&relations[at].subquery));
         }
-        for (at, (of, _)) in op.columns.iter_mut().enumerate().filter(|(_, (of, _))| is_plain(*of)) {
+        for (at, (column_type, _)) in op.columns.iter_mut().enumerate().filter(|(_, (column_type, _))| is_plain(*column_type)) {
             let member_targets = members.iter().filter_map(|member| member.targets.get(at));
             let typed = member_targets.map(|target| target.expr.strip_implicit()).filter(|expr| !self.is_untyped(expr));
             if let Some([citext, ..]) = typed.map(|expr| text_type(expr.ty)).collect::<Option<Vec<_>>>().as_deref() {
-                *of = shaped(*of, *citext);
+                *column_type = shaped(*column_type, *citext);
             }
         }
     }
@@ -360,8 +360,8 @@ impl RetypePass<'_> {
         }
         if let Some(overload) = self.overload(row, args, citext) {
             *function = overload.oid;
-            let taken = args.iter_mut().zip(overload.argtypes).filter(|(_, of)| **of == citext);
-            taken.for_each(|(argument, _)| convert(argument, citext));
+            let citext_arguments = args.iter_mut().zip(overload.argtypes).filter(|(_, declared_type)| **declared_type == citext);
+            citext_arguments.for_each(|(argument, _)| convert(argument, citext));
             return text_type(overload.rettype);
         }
         if row.argtypes.iter().all(|type_oid| *type_oid == ANY) {
@@ -370,7 +370,7 @@ impl RetypePass<'_> {
         // Skip the direct arguments of an ordered-set aggregate, which are declared first and are not in `args`.
         let declared =
             &row.argtypes[if row.kind == b'a' { row.argtypes.len().saturating_sub(args.len()) } else { 0 }..];
-        let open = args.iter_mut().zip(declared).filter(|(_, of)| types::is_polymorphic(**of));
+        let open = args.iter_mut().zip(declared).filter(|(_, declared_type)| types::is_polymorphic(**declared_type));
         self.unify_operands(open.map(|(argument, _)| argument).collect()).filter(|_| types::is_polymorphic(row.rettype))
     }
 
@@ -380,10 +380,10 @@ impl RetypePass<'_> {
             let mut pairs = args.iter().zip(other.argtypes);
             (other.kind, other.retset, other.argtypes.len()) == (chosen.kind, chosen.retset, args.len())
                 && types::base(other.rettype) == chosen.rettype
-                && pairs.clone().any(|(argument, of)| *of == citext && hidden(argument).is_some())
-                && pairs.all(|(argument, of)| {
+                && pairs.clone().any(|(argument, declared_type)| *declared_type == citext && hidden(argument).is_some())
+                && pairs.all(|(argument, declared_type)| {
                     let is_open = hidden(argument).is_some() || self.is_untyped(argument);
-                    argument.ty == *of || (*of == citext && argument.ty == TEXT && is_open)
+                    argument.ty == *declared_type || (*declared_type == citext && argument.ty == TEXT && is_open)
                 })
         })
     }

@@ -111,13 +111,13 @@ fn key(call: &Call<'_>, arguments: &[Value], at: usize) -> Result<Value> {
 
 /// Compares two non-NULL arguments, given by their positions, by their sort keys.
 fn order(call: &Call<'_>, arguments: &[Value], left: usize, right: usize) -> Result<Ordering> {
-    let of = key_type(type_at(call, left));
-    rupg_func::compare(of, &key(call, arguments, left)?, of, &key(call, arguments, right)?)
+    let left_type = key_type(type_at(call, left));
+    rupg_func::compare(left_type, &key(call, arguments, left)?, left_type, &key(call, arguments, right)?)
 }
 
 /// Returns the cast from the type `from` to the type `to`, if either is an extension type that defines this cast.
 pub(super) fn declared_cast(from: u32, to: u32) -> Option<&'static Cast> {
-    let among = |casts: &'static [Cast], other| casts.iter().find(|(of, _)| *of == rupg_func::base_type(other));
+    let among = |casts: &'static [Cast], other| casts.iter().find(|(cast_type, _)| *cast_type == rupg_func::base_type(other));
     below(to).and_then(|(_, base)| among(base.casts_from, from)).or_else(|| among(below(from)?.1.casts_to, to))
 }
 
@@ -184,11 +184,11 @@ fn replace_elements(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (Value::Array(mut array), Value::Array(keys)) = (value_at(arguments, 0), key(call, arguments, 0)?) else {
         return Ok(Value::Null);
     };
-    let (sought, of) = (key(call, arguments, 1)?, key_type(type_at(call, 1)));
+    let (sought, sought_type) = (key(call, arguments, 1)?, key_type(type_at(call, 1)));
     let new = arguments.get(2).map(|new| Some(new.clone()).filter(|new| !new.is_null()));
     for (old, key) in std::mem::take(&mut array.values).into_iter().zip(keys.values) {
         let is_sought = match key {
-            Some(key) => !sought.is_null() && rupg_func::compare(of, &key, of, &sought)?.is_eq(),
+            Some(key) => !sought.is_null() && rupg_func::compare(sought_type, &key, sought_type, &sought)?.is_eq(),
             None => sought.is_null(),
         };
         array.values.extend(if is_sought { new.clone() } else { Some(old) });

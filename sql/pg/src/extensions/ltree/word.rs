@@ -72,10 +72,10 @@ impl<'a> Scanner<'a> {
 
     /// Consumes the characters that `is_wanted` accepts.
     pub(super) fn take_while(&mut self, is_wanted: impl Fn(char) -> bool) -> &'a str {
-        let (taken, rest) = self.rest.split_at(self.rest.find(|letter| !is_wanted(letter)).unwrap_or(self.rest.len()));
+        let (prefix, rest) = self.rest.split_at(self.rest.find(|letter| !is_wanted(letter)).unwrap_or(self.rest.len()));
         self.rest = rest;
-        self.position += taken.chars().count();
-        taken
+        self.position += prefix.chars().count();
+        prefix
     }
 
     /// Consumes `sign` if it is the next character.

@@ -80,14 +80,14 @@ impl Options {
         let illegal = || failure("Illegal argument to function");
         for option in list.to_ascii_lowercase().split_terminator(',') {
             let (name, value) = option.split_once('=').ok_or_else(illegal)?;
-            let named = |all: &[(&str, u8)], description: &str| {
+            let code_named = |all: &[(&str, u8)], description: &str| {
                 let found = all.iter().find(|(candidate, _)| *candidate == value.trim()).map(|(_, number)| *number);
                 found.ok_or_else(|| failure(format!("Unsupported {description} algorithm")))
             };
             match (name.trim(), value.trim().parse::<usize>().unwrap_or(0)) {
-                ("cipher-algo", _) => options.cipher = named(&CIPHERS, "cipher")?,
-                ("s2k-cipher-algo", _) => options.s2k_cipher = Some(named(&CIPHERS, "cipher")?),
-                ("s2k-digest-algo", _) => options.s2k_digest = named(&DIGESTS, "digest")?,
+                ("cipher-algo", _) => options.cipher = code_named(&CIPHERS, "cipher")?,
+                ("s2k-cipher-algo", _) => options.s2k_cipher = Some(code_named(&CIPHERS, "cipher")?),
+                ("s2k-digest-algo", _) => options.s2k_digest = code_named(&DIGESTS, "digest")?,
                 ("compress-algo", number @ 0..=3) => options.compression = number as u8,
                 ("compress-level", number @ 0..=9) => options.compression_level = number as u8,
                 ("s2k-mode", number @ (0 | 1 | 3)) => options.s2k_mode = number as u8,

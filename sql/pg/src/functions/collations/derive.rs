@@ -322,11 +322,11 @@ impl<'a> CollationPass<'a> {
                 computed.clone_from(&self.carried);
             }
         }
-        for ((column, computed_collation), of) in columns.iter_mut().zip(computed).zip(types) {
+        for ((column, computed_collation), column_type) in columns.iter_mut().zip(computed).zip(types) {
             if matches!(column.strength, CollationState::None)
                 == matches!(computed_collation.strength, CollationState::None)
             {
-                *column = if has_rows(of) || column.collation().is_some() { computed_collation } else { *column };
+                *column = if has_rows(column_type) || column.collation().is_some() { computed_collation } else { *column };
             }
         }
         Ok(columns)
@@ -531,10 +531,10 @@ impl<'a> CollationPass<'a> {
         let inputs = match &mut expr.kind {
             ExprKind::Agg(call) => self.aggregate(call, &children)?,
             ExprKind::Func(call) if call.oid == COLLATION_FOR => {
-                let (of, collation) =
+                let (argument_type, collation) =
                     (call.args.first().map_or(oid::UNKNOWN, |argument| argument.ty), self.merge_all(&children)?);
-                if of != oid::UNKNOWN && self.names.type_collation(of).is_none() {
-                    return Err(not_collatable(of));
+                if argument_type != oid::UNKNOWN && self.names.type_collation(argument_type).is_none() {
+                    return Err(not_collatable(argument_type));
                 }
                 let name =
                     collation.collation().map(|collation| self.names.shown_collation(collation.oid, self.schemas));

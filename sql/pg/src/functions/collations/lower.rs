@@ -49,8 +49,8 @@ pub(super) fn string_body_parameters(function: u32, names: &AnalyzerCatalog) -> 
 /// Returns true for a function that returns the least or the greatest of its arguments.
 fn is_extreme(function: u32) -> bool {
     let name = extensions::symbol(function).unwrap_or_else(|| built_in(function));
-    let of = name.strip_suffix("_smaller").or_else(|| name.strip_suffix("_larger"));
-    base_type::is_extreme(function) || of.is_some_and(|of| EXTREMES.contains(&of))
+    let prefix = name.strip_suffix("_smaller").or_else(|| name.strip_suffix("_larger"));
+    base_type::is_extreme(function) || prefix.is_some_and(|prefix| EXTREMES.contains(&prefix))
 }
 
 /// Returns true for `min`, `max` and the aggregates that are defined like them.

@@ -256,9 +256,9 @@ impl Document<'_> {
         for _ in 0..self.options.max_fragments {
             let best = (0..fragments.len()).min_by_key(|at| (Reverse(fragments[*at].hits), fragments[*at].words));
             let Some(best) = best else { break };
-            let taken = self.widen(fragments.remove(best), &is_shown);
-            fragments.retain(|other| other.tokens.end <= taken.start || other.tokens.start >= taken.end);
-            show(&mut is_shown, taken);
+            let chosen = self.widen(fragments.remove(best), &is_shown);
+            fragments.retain(|other| other.tokens.end <= chosen.start || other.tokens.start >= chosen.end);
+            show(&mut is_shown, chosen);
         }
         if !is_shown.contains(&true) {
             show(&mut is_shown, 0..self.take_words(0..self.tokens.len(), self.options.min_words).0);

@@ -78,10 +78,10 @@ fn built_in(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value
 
 /// Calls the form of the function `name` that takes a configuration, with the configuration `simple`.
 fn with_simple(name: &str, result: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let document = call.args.iter().find(|of| **of != oid::REGCONFIG);
+    let document = call.args.iter().find(|argument_type| **argument_type != oid::REGCONFIG);
     let form = builtin::procs_named(name).find(|row| {
         (row.argtypes.len(), row.argtypes.first(), row.rettype) == (arguments.len() + 1, Some(&oid::REGCONFIG), result)
-            && row.argtypes.get(1) == document.filter(|of| matches!(**of, oid::JSON | oid::JSONB)).or(Some(&oid::TEXT))
+            && row.argtypes.get(1) == document.filter(|argument_type| matches!(**argument_type, oid::JSON | oid::JSONB)).or(Some(&oid::TEXT))
     });
     built_in(form.map_or(0, |row| row.oid), call, &[&[Value::Oid(SIMPLE)][..], arguments].concat())
 }
@@ -122,7 +122,7 @@ impl Search<'_> {
 
     /// Returns the texts of a document: itself, or for JSON its keys and values of these kinds.
     fn parts(&self, document: &str, kinds: &[&str]) -> Result<Vec<String>> {
-        let is_json = self.call.args.iter().any(|of| matches!(*of, oid::JSON | oid::JSONB));
+        let is_json = self.call.args.iter().any(|argument_type| matches!(*argument_type, oid::JSON | oid::JSONB));
         if is_json { json_parts(document, kinds) } else { Ok(vec![document.to_owned()]) }
     }
 

@@ -97,9 +97,9 @@ impl<'a> Parser<'a> {
     }
 
     fn take(&mut self, length: usize) -> &'a str {
-        let (taken, rest) = self.rest.split_at(length);
+        let (prefix, rest) = self.rest.split_at(length);
         self.rest = rest.trim_start();
-        taken
+        prefix
     }
 
     fn eat(&mut self, token: &str) -> bool {

@@ -149,9 +149,9 @@ impl IntegerExpr {
 
     fn computed(&self, call: &FunctionCall<'_, '_>, binding: &VariableBinding) -> Option<i64> {
         match self {
-            IntegerExpr::Operation(operator, operands, of) => {
+            IntegerExpr::Operation(operator, operands, result_type) => {
                 let result = operator.apply(operands[0].value(call, binding)?, operands[1].value(call, binding)?)?;
-                match *of {
+                match *result_type {
                     oid::INT4 => i32::try_from(result).ok().map(i64::from),
                     oid::INT2 => i16::try_from(result).ok().map(i64::from),
                     _ => Some(result),

@@ -257,8 +257,8 @@ impl CompiledFunction {
         let columns = || table.columns.iter().map(|column| (&column.name, column.ty, column.typmod));
         let is_current = |shape: &Rc<RowShape>| {
             (shape.oid, shape.fields.len()) == (table.row_type, table.columns.len())
-                && shape.fields.iter().zip(columns()).all(|(field, (name, of, type_mod))| {
-                    field.name == *name && (field.oid, field.type_mod) == (of, type_mod)
+                && shape.fields.iter().zip(columns()).all(|(field, (name, column_type, type_mod))| {
+                    field.name == *name && (field.oid, field.type_mod) == (column_type, type_mod)
                 })
         };
         let mut cached = self.table.borrow_mut();

@@ -55,7 +55,7 @@ impl DynamicQueries {
     fn get(&self, text: &str, values: &[TypedValue]) -> Option<Rc<Query>> {
         let (all, types) = (self.0.borrow(), || values.iter().map(|typed| &typed.oid));
         all.iter()
-            .find(|(cached_text, of, _)| **cached_text == *text && of.iter().eq(types()))
+            .find(|(cached_text, cached_types, _)| **cached_text == *text && cached_types.iter().eq(types()))
             .map(|(.., query)| Rc::clone(query))
     }
 
@@ -279,7 +279,7 @@ fn prepared_statement(frame: &Frame<'_>, statement: &ExecuteStmt, text: &str) ->
     let arguments = rupg_analyze::execute_params(&statement.params, &types, &*runtime)?;
     let arguments = PreparedStatement::new(Statement::of_function(arguments, &Authorship::User, &runtime)?, &runtime)?;
     let values = frame.run(&arguments, &[], None)?.pop().unwrap_or_default();
-    query(frame, &parsed, &Vec::from_iter(values.into_iter().zip(types).map(|(value, of)| TypedValue::new(value, of))))
+    query(frame, &parsed, &Vec::from_iter(values.into_iter().zip(types).map(|(value, argument_type)| TypedValue::new(value, argument_type))))
 }
 
 /// Returns the query within a utility statement, preceded by blanks so that it keeps its offset in `text`. Returns

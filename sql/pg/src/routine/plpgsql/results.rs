@@ -119,8 +119,8 @@ fn check_types(returned: &[u32], expected: &[Field], message: &str) -> Result<()
         let (count, expected) = (returned.len(), expected.len());
         format!("Number of returned columns ({count}) does not match expected column count ({expected}).")
     } else if let Some(at) = column_definitions::mismatch(returned, expected) {
-        let [of, expected] = [returned[at], expected[at].oid].map(types::name);
-        format!("Returned type {of} does not match expected type {expected} in column {}.", at + 1)
+        let [actual, expected] = [returned[at], expected[at].oid].map(types::name);
+        format!("Returned type {actual} does not match expected type {expected} in column {}.", at + 1)
     } else {
         return Ok(());
     };
@@ -159,13 +159,13 @@ impl FunctionCall<'_, '_> {
         let (frame, result_type) = (self.frame, self.function.gives);
         self.check_is_row(&typed)?;
         match (typed, &self.results.expected) {
-            (TypedValue { value: Value::Record(row), oid: of, .. }, Some(expected)) => {
+            (TypedValue { value: Value::Record(row), oid: row_type, .. }, Some(expected)) => {
                 let message = match result_type {
                     oid::TRIGGER => "returned row structure does not match the structure of the triggering table",
                     _ => "returned record type does not match expected record type",
                 };
                 check_types(&row.types, &expected.fields, message)?;
-                let row = match of == expected.oid && of != oid::RECORD {
+                let row = match row_type == expected.oid && row_type != oid::RECORD {
                     true => Value::Record(row),
                     false => expected.cast_row(frame, TypedValue::fields(*row))?,
                 };

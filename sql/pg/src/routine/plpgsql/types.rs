@@ -36,7 +36,7 @@ impl TypedValue {
     }
 
     pub(super) fn fields(row: Record) -> impl Iterator<Item = TypedValue> {
-        row.values.into_iter().zip(row.types).map(|(value, of)| TypedValue::new(value, of))
+        row.values.into_iter().zip(row.types).map(|(value, field_type)| TypedValue::new(value, field_type))
     }
 }
 
@@ -92,13 +92,13 @@ impl RowShape {
 
     /// Returns the shape of a row of the type `of`. Fields without a name are `f1`, `f2` and so on.
     pub(super) fn of_row(frame: &Frame<'_>, type_oid: u32, row: &Record) -> Result<Rc<Self>> {
-        let named = if type_oid == oid::RECORD { None } else { Some(RowShape::of_type(frame, type_oid)?) };
-        if let Some(named) = named.filter(|named| named.fields.len() == row.values.len()) {
-            return Ok(named);
+        let named_shape = if type_oid == oid::RECORD { None } else { Some(RowShape::of_type(frame, type_oid)?) };
+        if let Some(named_shape) = named_shape.filter(|named_shape| named_shape.fields.len() == row.values.len()) {
+            return Ok(named_shape);
         }
-        let field = |(at, of): (usize, &u32)| Field {
+        let field = |(at, field_type): (usize, &u32)| Field {
             name: row.names.as_ref().and_then(|names| names.get(at).cloned()).unwrap_or_else(|| format!("f{}", at + 1)),
-            oid: if *of == oid::UNKNOWN { oid::TEXT } else { *of },
+            oid: if *field_type == oid::UNKNOWN { oid::TEXT } else { *field_type },
             type_mod: -1,
         };
         Ok(RowShape::new(oid::RECORD, row.types.iter().enumerate().map(field).collect()))

@@ -146,8 +146,8 @@ impl FunctionCall<'_, '_> {
 
     #[inline(never)]
     fn store_part(&mut self, target: &Target, new: TypedValue) -> Result<()> {
-        let (id, (of, type_mod)) = (target.variable, self.type_of(target.variable));
-        let (is_domain, element) = self.function.type_structure(of);
+        let (id, (variable_type, type_mod)) = (target.variable, self.type_of(target.variable));
+        let (is_domain, element) = self.function.type_structure(variable_type);
         match &target.path[..] {
             [Step::Field(name)] if !is_domain && self.function.program.variables[id].data_type.is_row() => {
                 let (shape, at) = self.field(id, name).map(|(shape, at)| (Rc::clone(shape), at))?;
@@ -171,7 +171,7 @@ impl FunctionCall<'_, '_> {
                 self.store_element(id, index, value)
             }
             path => {
-                if let (Some(Step::Field(name)), true) = (path.first(), self.shapes[id].is_some() || of == oid::RECORD)
+                if let (Some(Step::Field(name)), true) = (path.first(), self.shapes[id].is_some() || variable_type == oid::RECORD)
                 {
                     self.field(id, name)?;
                 }
@@ -248,14 +248,14 @@ impl FunctionCall<'_, '_> {
     #[inline(never)]
     fn value_of_literal(&self, target: &Target, sql: &Sql, bound: &BoundQuery) -> Result<TypedValue> {
         let declared = self.function.program.variables[target.variable].data_type;
-        let of = match &target.path[..] {
+        let target_type = match &target.path[..] {
             [] if declared.class == TypeClass::Scalar => Some((declared.oid, declared.modifier)),
             [Step::Field(name)] if declared.is_row() => self
                 .field(target.variable, name)
                 .map(|(shape, at)| Some((shape.fields[at].oid, shape.fields[at].type_mod)))?,
             _ => None,
         };
-        let Some(((text, literal_type), of)) = bound.literal.as_ref().zip(of) else {
+        let Some(((text, literal_type), target_type)) = bound.literal.as_ref().zip(target_type) else {
             return self.value_of_query(sql, bound);
         };
         if let Some(value) = literal_type.get() {
@@ -265,9 +265,9 @@ impl FunctionCall<'_, '_> {
             let position = error.position().map(|_| sql.offset_in_text(0));
             error.with_position(position)
         };
-        let value = in_sql(sql.mode, &sql.text, || read_literal(self.frame, text, of).map_err(locate))?;
+        let value = in_sql(sql.mode, &sql.text, || read_literal(self.frame, text, target_type).map_err(locate))?;
         // The name of an object is read each time, because the object may be dropped and created again.
-        Ok(if names_object(of.0) { value } else { literal_type.get_or_init(|| value).clone() })
+        Ok(if names_object(target_type.0) { value } else { literal_type.get_or_init(|| value).clone() })
     }
 
     fn subscript(&self, expression: &Sql) -> Result<i32> {
@@ -279,19 +279,19 @@ impl FunctionCall<'_, '_> {
 
     /// Returns `old` with the part at `path` replaced by `new`. `shape` has the fields of `old`, if they are known.
     fn replaced(&self, old: TypedValue, shape: Option<Rc<RowShape>>, path: &[Step], new: TypedValue) -> Result<Value> {
-        let TypedValue { value, oid: of, type_mod } = old;
-        let Some((step, rest)) = path.split_first() else { return cast(self.frame, new, of, type_mod) };
-        let (base, base_mod) = types::base_typmod(of, type_mod);
+        let TypedValue { value, oid: old_type, type_mod } = old;
+        let Some((step, rest)) = path.split_first() else { return cast(self.frame, new, old_type, type_mod) };
+        let (base, base_mod) = types::base_typmod(old_type, type_mod);
         let value = match step {
             Step::Field(name) => {
                 let refuse = |reason: &str| format!("cannot assign to field \"{name}\" because {reason}");
                 let shape = match shape {
                     Some(shape) => shape,
                     None if types::is_complex(base) => RowShape::of_type(self.frame, base)?,
-                    None => return Err(mismatch(refuse(&format!("type {} is not composite", types::name(of))))),
+                    None => return Err(mismatch(refuse(&format!("type {} is not composite", types::name(old_type))))),
                 };
                 let Some(at) = shape.fields.iter().position(|field| field.name == *name) else {
-                    let reason = format!("there is no such column in data type {}", types::name(of));
+                    let reason = format!("there is no such column in data type {}", types::name(old_type));
                     return Err(Error::new(SqlState::UNDEFINED_COLUMN, refuse(&reason)));
                 };
                 let mut values = if let Value::Record(row) = value { row.values } else { Vec::new() };
@@ -301,8 +301,8 @@ impl FunctionCall<'_, '_> {
                 values[at] = self.replaced(field, None, rest, new)?;
                 shape.row(values)
             }
-            Step::Subscripts(_) if base_type::below(of).is_some() => {
-                return Err(not_yet(&format!("a subscript of type {}", types::name(of))));
+            Step::Subscripts(_) if base_type::below(old_type).is_some() => {
+                return Err(not_yet(&format!("a subscript of type {}", types::name(old_type))));
             }
             Step::Subscripts(subscripts) if base == oid::JSONB && rest.is_empty() => {
                 self.replaced_in_json(value, subscripts, new)?
@@ -311,7 +311,7 @@ impl FunctionCall<'_, '_> {
                 self.replaced_in_array(TypedValue { value, oid: base, type_mod: base_mod }, subscripts, rest, new)?
             }
         };
-        cast(self.frame, TypedValue { value, oid: base, type_mod: base_mod }, of, type_mod)
+        cast(self.frame, TypedValue { value, oid: base, type_mod: base_mod }, old_type, type_mod)
     }
 
     fn replaced_in_array(

@@ -137,13 +137,13 @@ impl<'m> SchemaWriter<'m> {
             _ = write!(out, "\n    targetNamespace=\"{}\"\n    elementFormDefault=\"qualified\"", mapping.namespace);
         }
         let mut writer = SchemaWriter { mapping, types: rows.iter().map(sql_type).collect(), out: out + ">\n\n" };
-        let column_types = Vec::from_iter(columns.iter().map(|(_, of)| *of));
-        let bases = Vec::from_iter(column_types.iter().filter_map(|of| Some(writer.base_of(*of)?.0)));
+        let column_types = Vec::from_iter(columns.iter().map(|(_, type_oid)| *type_oid));
+        let bases = Vec::from_iter(column_types.iter().filter_map(|type_oid| Some(writer.base_of(*type_oid)?.0)));
         let mut defined = Vec::new();
-        for of in column_types.into_iter().chain(bases) {
-            if !defined.contains(&of) {
-                defined.push(of);
-                writer.simple_type(of)?;
+        for type_oid in column_types.into_iter().chain(bases) {
+            if !defined.contains(&type_oid) {
+                defined.push(type_oid);
+                writer.simple_type(type_oid)?;
             }
         }
         Ok(writer)
@@ -218,9 +218,9 @@ impl<'m> SchemaWriter<'m> {
         });
         let nulls = if mapping.shows_nulls { "nillable=\"true\"" } else { "minOccurs=\"0\"" };
         let mut members = Vec::new();
-        for (name, of) in columns {
-            let (name, of) = (element_name(name), self.name_of(*of, -1)?);
-            members.push(format!("<xsd:element name=\"{name}\" type=\"{of}\" {nulls}></xsd:element>"));
+        for (name, type_oid) in columns {
+            let (name, type_oid) = (element_name(name), self.name_of(*type_oid, -1)?);
+            members.push(format!("<xsd:element name=\"{name}\" type=\"{type_oid}\" {nulls}></xsd:element>"));
         }
         self.complex_type(&row_type, "sequence", members);
         let name = table.map(|table| table.name.as_str());

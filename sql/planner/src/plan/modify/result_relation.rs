@@ -122,9 +122,9 @@ impl ResultRelation {
     /// Prepares `table` for writing. It is the statement's target table, or one of its partitions or children. Its
     /// triggers are looked up in `names`, which must describe the same version of the table.
     pub fn prepare(&self, table: &Table, names: &Arc<AnalyzerCatalog>) -> SqlResult<ResultTable> {
-        let (named, oid) = (self.table.as_ref().unwrap_or(table), pg::oids::oid_of(table.id));
+        let (named_table, oid) = (self.table.as_ref().unwrap_or(table), pg::oids::oid_of(table.id));
         let positions =
-            named.visible().map(|(_, column)| table.place_of(&column.name)).collect::<SqlResult<Vec<_>>>()?;
+            named_table.visible().map(|(_, column)| table.place_of(&column.name)).collect::<SqlResult<Vec<_>>>()?;
         let mut assigned = Vec::from_iter(self.updated.iter().filter_map(|at| positions.get(*at).copied()));
         let mut generated = Vec::new();
         for (at, column) in table.visible() {
@@ -149,7 +149,7 @@ impl ResultRelation {
             target: Target::of(table),
             positions,
             generated,
-            arbiters: Arbiters::new(named, self.arbiters.as_deref(), table),
+            arbiters: Arbiters::new(named_table, self.arbiters.as_deref(), table),
             assigns_key: table.key.iter().copied().chain(unique_columns(table)).any(|at| assigned.contains(&at)),
             triggers: [triggers(Operation::Insert)?, triggers(Operation::Update)?, triggers(Operation::Delete)?],
         })

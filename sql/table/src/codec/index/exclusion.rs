@@ -121,8 +121,8 @@ fn digest<'a>(values: impl Iterator<Item = (&'a Datum, &'a ComparedKey)>) -> Vec
 
 impl ComparedKey {
     fn new(name: &str, key: &Expression) -> SqlResult<Self> {
-        let of = key.gives();
-        let comparison = match (name, Operator::find(name, of.pg_type.oid())) {
+        let column_type = key.gives();
+        let comparison = match (name, Operator::find(name, column_type.pg_type.oid())) {
             ("=", _) => Comparison::Equal,
             ("<>", _) => Comparison::NotEqual,
             (_, Some(operator)) => Comparison::Other { operator, is_adjacency: name == "-|-" },
@@ -130,15 +130,15 @@ impl ComparedKey {
         };
         // Under a deterministic collation, texts are equal only if their bytes are.
         let collator = key.collator().filter(|collator| !collator.is_deterministic());
-        if collator.is_some() && !of.has_collated_keys() {
+        if collator.is_some() && !column_type.has_collated_keys() {
             let description =
-                format!("an exclusion constraint on type {} with a nondeterministic collation", of.sql_name());
+                format!("an exclusion constraint on type {} with a nondeterministic collation", column_type.sql_name());
             return Err(SqlError::unsupported(description));
         }
         Ok(ComparedKey {
             comparison,
-            column_type: of,
-            encoding: KeyColumn { collator, ..KeyColumn::primary(of.key_type()) },
+            column_type,
+            encoding: KeyColumn { collator, ..KeyColumn::primary(column_type.key_type()) },
         })
     }
 
@@ -278,12 +278,12 @@ impl IndexCodec {
     /// Returns whether all operators of the exclusion constraint are true for the keys of two rows.
     pub fn conflicts(&self, one: &ExclusionKey, other: &ExclusionKey) -> SqlResult<bool> {
         let (_, comparisons) = self.comparisons()?;
-        for (at, ComparedKey { comparison, column_type: of, .. }) in comparisons.keys.iter().enumerate() {
+        for (at, ComparedKey { comparison, column_type, .. }) in comparisons.keys.iter().enumerate() {
             let holds = match comparison {
                 Comparison::Equal => one.group == other.group,
                 Comparison::NotEqual => comparisons.digest_at(one, at) != comparisons.digest_at(other, at),
                 Comparison::Other { operator, .. } => {
-                    operator.holds(&[values::value(&one.values[at], *of)?, values::value(&other.values[at], *of)?])?
+                    operator.holds(&[values::value(&one.values[at], *column_type)?, values::value(&other.values[at], *column_type)?])?
                 }
             };
             if !holds {

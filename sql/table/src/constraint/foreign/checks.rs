@@ -115,9 +115,9 @@ impl ConstraintEnforcer<'_> {
                 }
             }
         }
-        let gone = old.iter().zip(is_back).filter(|(_, is_back)| !is_back);
+        let removed = old.iter().zip(is_back).filter(|(_, is_back)| !is_back);
         let child_keys =
-            gone.filter_map(|(old, _)| self.of_children(child, key, old).transpose()).collect::<SqlResult<Vec<_>>>()?;
+            removed.filter_map(|(old, _)| self.of_children(child, key, old).transpose()).collect::<SqlResult<Vec<_>>>()?;
         let Some(row) = self.children(child, key, &child_keys)?.any(&self.state.locking).await? else { return Ok(()) };
         let values = parent_values(child, self.parent(key)?, key, &at(&row, &key.columns))?;
         let (child, key) = catalog.declared_key(child, key);

@@ -30,16 +30,16 @@ pub struct ParentLookup {
 impl ParentLookup {
     /// Prepares the lookup. Fails with XX000 if the referenced index is missing, which the catalog should prevent.
     pub fn new(parent: &TableDescriptor, key: &ForeignKeyDescriptor) -> SqlResult<Self> {
-        let gone = || SqlError::internal(format!("constraint {} has lost its index", key.name));
+        let lost_index_error = || SqlError::internal(format!("constraint {} has lost its index", key.name));
         let (form, index) = match key.index {
             PRIMARY_INDEX => (KeyForm::primary(parent), None),
             id => {
-                let index = parent.indexes.iter().find(|index| index.id == id).ok_or_else(gone)?;
+                let index = parent.indexes.iter().find(|index| index.id == id).ok_or_else(lost_index_error)?;
                 let codec = IndexCodec::new(parent, index);
                 (codec.form().clone(), Some(codec))
             }
         };
-        let place = |(at, _): &(usize, _)| key.referenced.iter().position(|candidate| candidate == at).ok_or_else(gone);
+        let place = |(at, _): &(usize, _)| key.referenced.iter().position(|candidate| candidate == at).ok_or_else(lost_index_error);
         let order = form.columns().iter().map(place).collect::<SqlResult<Vec<usize>>>()?;
         Ok(ParentLookup { form, index, order })
     }
@@ -98,9 +98,9 @@ impl ConstraintEnforcer<'_> {
         let mut missing = vec![true; keys.len()];
         for ((holder, key), present) in holders.iter().zip(present) {
             let places = Vec::from_iter((0..keys.len()).filter(|place| present[*place]));
-            let gone =
+            let missing_flags =
                 self.missing_in(holder, key, &Vec::from_iter(places.iter().map(|place| keys[*place].clone()))).await?;
-            places.into_iter().zip(gone).for_each(|(place, gone)| missing[place] = gone);
+            places.into_iter().zip(missing_flags).for_each(|(place, is_missing)| missing[place] = is_missing);
         }
         Ok(missing)
     }
