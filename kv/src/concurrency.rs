@@ -140,7 +140,7 @@ impl ConcurrencyManager {
     }
 
     /// Returns an in-flight write in `range` that may commit at or below `read_ts`, ignoring those of transaction
-    /// `own`.
+    /// `own_start_ts`.
     pub fn in_flight_beside(&self, own_start_ts: Timestamp, range: &KeyRange, read_ts: Timestamp) -> Option<InFlight> {
         self.find(range, |lock| lock.start_ts != own_start_ts && lock.blocks(read_ts))
     }
@@ -231,7 +231,8 @@ pub struct MemoryLockGuard {
 
 impl MemoryLockGuard {
     /// Returns whether a latest-version read may have read one of this write's keys since the store reported the read
-    /// count `known` (`newest.rs`). Reads that start after this call are no concern, because they wait for the write.
+    /// count `newest_reads` (`newest.rs`). Reads that start after this call are no concern, because they wait for the
+    /// write.
     pub fn was_read_since(&self, newest_reads: Option<wire::NewestReads>) -> bool {
         self.concurrency.newest.any_since(newest_reads, &self.keys)
     }

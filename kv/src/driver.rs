@@ -181,11 +181,12 @@ pub trait StoreScan: Send + Sync + 'static {
     /// Returns a builder that turns one batch of rows into a columnar result. `spec` describes the pushed-down scan, as
     /// in `ScanRequest.pushdown`. Fails with the reason if `spec` is invalid.
     fn start(&self, spec: &Bytes) -> Result<Box<dyn ScanSink>, String>;
-    /// Checks whether a cached result of the pushed-down scan `held` has everything that the scan `wanted` needs.
-    /// Returns `None` if it has. Otherwise returns the description of a wider scan, from which to rebuild the cache
-    /// entry.
+    /// Checks whether a cached result of the pushed-down scan `held_spec` has everything that the scan `wanted_spec`
+    /// needs. Returns `None` if it has. Otherwise returns the description of a wider scan, from which to rebuild the
+    /// cache entry.
     fn widen(&self, held_spec: &Bytes, wanted_spec: &Bytes) -> Result<Option<Bytes>, String>;
-    /// Extracts the columns that the pushed-down scan `wanted` needs from `chunk`, a result of the scan `held`.
+    /// Extracts the columns that the pushed-down scan `wanted_spec` needs from `chunk`, a result of the scan
+    /// `held_spec`.
     fn project(&self, chunk: &ScanChunk, held_spec: &Bytes, wanted_spec: &Bytes) -> Result<ScanChunk, String>;
     /// Builds a new columnar result from rows of `chunks`, which must be results of the same pushed-down scan. Each
     /// entry of `slices` selects a chunk by its index, and a range of its rows.

@@ -76,7 +76,7 @@ impl NewestReads {
     }
 
     /// Returns whether one of `keys` may have had a latest-version read since this store reported the read count
-    /// `known`. If `known` is `None` or dates from before a restart, every recorded read counts.
+    /// `newest_reads`. If `newest_reads` is `None` or dates from before a restart, every recorded read counts.
     pub(crate) fn any_since(&self, newest_reads: Option<wire::NewestReads>, keys: &[Bytes]) -> bool {
         let process_id = self.life.load(Ordering::SeqCst);
         let known_count = newest_reads.filter(|reads| reads.life == process_id).map_or(0, |reads| reads.count);

@@ -112,7 +112,9 @@ impl CountingWindow {
     fn affinity(self, majority: Majority) -> Affinity {
         let leads = |(store, count): &&(StoreId, u64)| match majority {
             Majority::TwoThirds => count * 3 >= self.requests * 2,
-            Majority::Relative => self.gateways.iter().all(|(other, other_count)| other == store || count * 3 >= other_count * 4),
+            Majority::Relative => {
+                self.gateways.iter().all(|(other, other_count)| other == store || count * 3 >= other_count * 4)
+            }
         };
         let gateway = self.gateways.iter().find(leads);
         let mostly_span = self.primaries.len() == PRIMARIES && self.spanning * 2 >= self.commits;

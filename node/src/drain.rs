@@ -18,7 +18,8 @@ pub async fn hand_over(store: &StoreHandle, clock: &dyn Clock, limit: Duration) 
     loop {
         let replicas = store.statuses();
         // Skip regions with a single peer, which have no other replica to take over as leader.
-        let led_regions = replicas.iter().map(|r| &*r.view).filter(|v| v.role == Role::Leader && v.region.peers.len() > 1);
+        let led_regions =
+            replicas.iter().map(|r| &*r.view).filter(|v| v.role == Role::Leader && v.region.peers.len() > 1);
         let mut left = 0;
         for view in led_regions {
             left += 1;

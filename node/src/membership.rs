@@ -278,7 +278,8 @@ impl Membership {
     }
 
     /// Probes the `--join` addresses of a started node until all of them answer, and passes each round's answers to
-    /// `heard`. If one of those nodes belongs to another cluster, returns an error message, and this node must stop.
+    /// `on_results`. If one of those nodes belongs to another cluster, returns an error message, and this node must
+    /// stop.
     pub async fn look_around(
         &self,
         rpc: &dyn NodeRpc,

@@ -46,8 +46,8 @@ struct State {
 pub struct RegionSizes(Mutex<State>);
 
 impl RegionSizes {
-    /// Measures a few of the regions in `led` that have changed since their last measurement, the least recently
-    /// measured first. Returns whether more regions are waiting to be measured.
+    /// Measures a few of the regions in `led_regions` that have changed since their last measurement, the least
+    /// recently measured first. Returns whether more regions are waiting to be measured.
     pub fn round(&self, store: &StoreHandle, engine: &dyn Engine, led_regions: &[&ReplicaStatus]) -> bool {
         let mut state = self.0.lock();
         state.round += 1;

@@ -291,8 +291,8 @@ impl Cluster {
         ReportOutcome::Taken
     }
 
-    /// Handles a heartbeat in which `store` lists all regions that it leads (`led`). Any other region that PD thought
-    /// it led is marked as having no known leader.
+    /// Handles a heartbeat in which `store` lists all regions that it leads (`led_regions`). Any other region that PD
+    /// thought it led is marked as having no known leader.
     pub fn retain_led(&mut self, store: StoreId, led_regions: &BTreeSet<RegionId>) {
         let Some(leaderships) = self.by_leader.get_mut(&store) else { return };
         for id in leaderships.regions.extract_if(.., |id| !led_regions.contains(id)) {
@@ -495,7 +495,11 @@ impl Cluster {
 
     /// The regions that a store leads, by id.
     pub fn led_by(&self, store: StoreId) -> impl Iterator<Item = &RegionView> {
-        self.by_leader.get(&store).into_iter().flat_map(|leaderships| &leaderships.regions).filter_map(|id| self.regions.get(id))
+        self.by_leader
+            .get(&store)
+            .into_iter()
+            .flat_map(|leaderships| &leaderships.regions)
+            .filter_map(|id| self.regions.get(id))
     }
 
     /// Returns the region that starts where `view` ends.

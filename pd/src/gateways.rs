@@ -76,7 +76,8 @@ impl Gateways {
     /// Handles a node's restart, where `by` is its new process. Marks the SQL gateways of the node's earlier processes
     /// as ended, and returns the ids of those not marked before. Call it only once all stores reject their requests.
     pub fn outlived(&mut self, by: Process) -> Vec<u64> {
-        let earlier = |heartbeat: &LastHeartbeat| heartbeat.process.store == by.store && heartbeat.process.boot_id < by.boot_id;
+        let earlier =
+            |heartbeat: &LastHeartbeat| heartbeat.process.store == by.store && heartbeat.process.boot_id < by.boot_id;
         let ended = self.last_heartbeats.iter_mut().filter(|(_, heartbeat)| earlier(heartbeat) && !heartbeat.over);
         let over = |(gateway, heartbeat): (&u64, &mut LastHeartbeat)| {
             heartbeat.over = true;
@@ -112,7 +113,8 @@ impl Gateways {
     /// fail-over, the list includes id 0 as a placeholder for gateways that only the previous PD knew.
     pub fn alive(&self, now_ms: u64) -> Vec<u64> {
         let older = (!self.knows_all && now_ms.saturating_sub(self.since_ms) < BELIEF_MS).then_some(0);
-        let believes = |heartbeat: &LastHeartbeat| !heartbeat.over && now_ms.saturating_sub(heartbeat.at_ms) < BELIEF_MS;
+        let believes =
+            |heartbeat: &LastHeartbeat| !heartbeat.over && now_ms.saturating_sub(heartbeat.at_ms) < BELIEF_MS;
         let live_gateways = self.last_heartbeats.iter().filter(|(_, heartbeat)| believes(heartbeat));
         older.into_iter().chain(live_gateways.map(|(gateway, _)| *gateway)).collect()
     }

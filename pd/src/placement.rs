@@ -48,11 +48,11 @@ pub fn least_crowding(open: Vec<&StoreStats>, replicas: usize) -> IsolationScore
     crowding_of(&spread(open, replicas))
 }
 
-/// Returns the best allowed store for a new replica of the region. `kept` are the stores whose replicas stay, and
-/// `taken` those that must not be picked.
+/// Returns the best allowed store for a new replica of the region. `kept_stores` are the stores whose replicas stay,
+/// and `taken_stores` those that must not be picked.
 ///
-/// If no store in `kept` matches the leader preference, stores that match it come first. Next comes the store that
-/// shares the fewest failure domains with `kept`, and then the one with the least data.
+/// If no store in `kept_stores` matches the leader preference, stores that match it come first. Next comes the store
+/// that shares the fewest failure domains with `kept_stores`, and then the one with the least data.
 pub fn best_store(
     survey: &SchedulingView<'_>,
     view: &RegionView,

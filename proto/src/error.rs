@@ -45,7 +45,7 @@ impl RegionError {
             format!("key is outside region {}", region.id.0),
         )
     }
-    /// The error for an overloaded store. `what` names the queue that is full, and the caller retries after
+    /// The error for an overloaded store. `description` names the queue that is full, and the caller retries after
     /// `backoff_ms`.
     pub fn server_busy(description: &str, backoff_ms: u64) -> Self {
         Self::of(Kind::ServerBusy(wire::ServerBusy { backoff_ms }), format!("{description} is full"))
@@ -62,7 +62,7 @@ impl RegionError {
     pub fn stale_command() -> Self {
         Self::of(Kind::StaleCommand(wire::StaleCommand {}), "the term of the proposal has ended".into())
     }
-    /// The caller's deadline passed while doing `what`.
+    /// The caller's deadline passed while doing `description`.
     pub fn deadline_exceeded(description: &str) -> Self {
         Self::of(Kind::DeadlineExceeded(wire::DeadlineExceeded {}), format!("deadline passed while {description}"))
     }

@@ -210,8 +210,9 @@ impl table::memory::Meter for Process {
         }
         // SAFETY: jemalloc keeps both counters for the life of this thread, and only this thread writes them.
         COUNTERS.with(|counters| {
-            counters
-                .map_or(0, |(allocated, freed)| unsafe { allocated.read_volatile().wrapping_sub(freed.read_volatile()) as i64 })
+            counters.map_or(0, |(allocated, freed)| unsafe {
+                allocated.read_volatile().wrapping_sub(freed.read_volatile()) as i64
+            })
         })
     }
 

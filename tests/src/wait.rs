@@ -43,7 +43,7 @@ impl Pacer {
     }
 }
 
-/// Polls `probe` until it returns `Ok`. After `limit`, panics with `what` and the last error.
+/// Polls `probe` until it returns `Ok`. After `limit`, panics with `description` and the last error.
 pub async fn until<T, F>(description: &str, limit: Duration, mut probe: impl FnMut() -> F) -> T
 where
     F: Future<Output = anyhow::Result<T>>,

@@ -128,7 +128,7 @@ impl Block {
     /// Returns the rows in the key range `part` in columnar form, and their number. `spec` selects the columns. `layer`
     /// supplies the current values of the keys that were written after the block was built.
     ///
-    /// If the block's min/max statistics show that none of its rows matches the filter `wanted`, only the rows of
+    /// If the block's min/max statistics show that none of its rows matches the filter `intervals`, only the rows of
     /// `layer` are returned.
     pub fn page(
         &self,
@@ -144,7 +144,7 @@ impl Block {
         self.assemble(read.scan, spec, &pieces).map_err(MvccError::Pushdown)
     }
 
-    /// Returns whether the block's min/max statistics show that no row can match the column ranges `wanted`.
+    /// Returns whether the block's min/max statistics show that no row can match the column ranges `intervals`.
     pub fn rules_out(&self, intervals: &[Interval]) -> bool {
         intervals.iter().any(|interval| {
             let statistics = self.statistics.iter().find(|statistics| statistics.column == interval.column);

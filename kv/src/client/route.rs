@@ -51,8 +51,8 @@ impl Client {
         self.remaining(deadline) < LEAST_REMAINING
     }
 
-    /// Sleeps for the next pause of `backoff`, but at least `least`. Fails with the reason `why` if the deadline would
-    /// pass.
+    /// Sleeps for the next pause of `backoff`, but at least `least`. Fails with the reason `reason` if the deadline
+    /// would pass.
     pub(crate) async fn pause(
         &self,
         backoff: &mut Backoff,

@@ -261,7 +261,7 @@ impl Inner {
 }
 
 impl Txn {
-    /// Creates a read-write transaction. `known` must be the result of a `Client::known_reads` call made before
+    /// Creates a read-write transaction. `known_reads` must be the result of a `Client::known_reads` call made before
     /// `start_ts` was requested. The commit needs it to be ordered after latest-version reads (`newest.rs`).
     pub(crate) fn new(client: Client, start_ts: Timestamp, known_reads: Arc<KnownReads>) -> Self {
         Self::begun(client, start_ts, Some(known_reads), ReadSource::Leader)

@@ -27,7 +27,7 @@ pub enum Changes {
 }
 
 impl Reader<'_> {
-    /// Returns the first lock in `range` that blocks a read at `ts`, ignoring those of transaction `own`.
+    /// Returns the first lock in `range` that blocks a read at `ts`, ignoring those of transaction `own_start_ts`.
     pub fn blocking_lock(
         &self,
         range: &KeyRange,
@@ -49,8 +49,8 @@ impl Reader<'_> {
         Ok(None)
     }
 
-    /// Searches `range` for a key that a transaction other than `own` has changed after `since`, up to `until`. `left`
-    /// is the budget of records to examine, and is decremented.
+    /// Searches `range` for a key that a transaction other than `own_start_ts` has changed after `since`, up to
+    /// `until`. `left` is the budget of records to examine, and is decremented.
     pub fn changes(
         &self,
         range: &KeyRange,

@@ -101,7 +101,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Gives the reader the newest state of some keys, for example from the row cache, so that it need not look them
-    /// up. `known` must be sorted, and agree with the snapshot.
+    /// up. `latest_states` must be sorted, and agree with the snapshot.
     pub fn knowing(self, latest_states: Vec<(Bytes, LatestState)>) -> Self {
         Reader { latest_states, ..self }
     }
@@ -214,7 +214,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns the first of the sorted `keys` that already has a value, ignoring values written by the transaction
-    /// `own`. All keys must be in `range`.
+    /// `own_start_ts`. All keys must be in `range`.
     pub fn first_taken<'k>(
         &self,
         range: &KeyRange,
@@ -295,8 +295,8 @@ impl<'a> Reader<'a> {
         Ok((keys, is_valid.then(|| Bytes::copy_from_slice(cursor.key()))))
     }
 
-    /// Returns the locks in `range` for which `wanted` is true. Examines at most `visit` lock records. Also returns the
-    /// key to resume at, if it stopped early.
+    /// Returns the locks in `range` for which `is_wanted` is true. Examines at most `visit` lock records. Also returns
+    /// the key to resume at, if it stopped early.
     pub fn locks_where(
         &self,
         range: &KeyRange,

@@ -263,18 +263,8 @@ impl<'a> VersionScanner<'a> {
         let is_valid = if spec.reverse { cursor.seek_to_last()? } else { cursor.seek_to_first()? };
         let (key, copy, seek_to) = (Vec::new(), Vec::new(), Vec::new());
         let (found, visible, visited) = (false, false, 0);
-        let mut versions = VersionScanner {
-            cursor,
-            spec,
-            is_valid,
-            key,
-            found,
-            visible,
-            value_start: 0,
-            copy,
-            seek_to,
-            visited,
-        };
+        let mut versions =
+            VersionScanner { cursor, spec, is_valid, key, found, visible, value_start: 0, copy, seek_to, visited };
         versions.advance()?;
         Ok(versions)
     }

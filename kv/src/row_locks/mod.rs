@@ -182,8 +182,8 @@ pub struct RowLocks {
     splits: VecDeque<(LockScope, LockScope)>,
 }
 
-/// Returns whether a lock in mode `held` conflicts with another transaction's request for mode `wanted` (PostgreSQL
-/// manual, table 13.3).
+/// Returns whether a lock in mode `held_mode` conflicts with another transaction's request for mode `requested_mode`
+/// (PostgreSQL manual, table 13.3).
 pub fn conflicts(held_mode: RowLockMode, requested_mode: RowLockMode) -> bool {
     use proto::wire::RowLockMode::{KeyShare, KeyWrite, NoKeyWrite, Probe, Share, Update};
     let (weak, strong) = (held_mode.min(requested_mode), held_mode.max(requested_mode));
@@ -195,8 +195,8 @@ pub fn conflicts(held_mode: RowLockMode, requested_mode: RowLockMode) -> bool {
     }
 }
 
-/// Returns whether a request for mode `wanted` must wait for an earlier, still queued request for mode `earlier`. A
-/// `Probe` never has to: it only waits for writers, and a queued transaction has not written the row yet.
+/// Returns whether a request for mode `requested_mode` must wait for an earlier, still queued request for mode
+/// `earlier`. A `Probe` never has to: it only waits for writers, and a queued transaction has not written the row yet.
 fn queues_behind(earlier: RowLockMode, requested_mode: RowLockMode) -> bool {
     requested_mode != RowLockMode::Probe && conflicts(earlier, requested_mode)
 }
@@ -444,7 +444,8 @@ impl RowLocks {
             part.place = place.unwrap_or(part.place);
         }
         let stays = |owner: &Timestamp| row.holders.iter().chain(&row.queue).any(|part| part.owner == *owner);
-        let departed_owners: Vec<Timestamp> = holders.into_iter().chain(waiting).filter(|owner| !stays(owner)).collect();
+        let departed_owners: Vec<Timestamp> =
+            holders.into_iter().chain(waiting).filter(|owner| !stays(owner)).collect();
         departed_owners.into_iter().for_each(|owner| self.forget(owner, key));
         self.grant_waiters(key, grants);
     }

@@ -93,8 +93,9 @@ impl Call<'_> {
         led_regions.sort_by(|a, b| a.view.region.range.start.cmp(&b.view.region.range.start));
         // The views are not of one instant, so a region and its predecessor may both be among them.
         led_regions.dedup_by(|later, earlier| earlier.view.region.range.contains(&later.view.region.range.start));
-        let ranges =
-            RangeSet::from_iter(led_regions.iter().flat_map(|led_region| query.ranges.within(&led_region.view.region.range)));
+        let ranges = RangeSet::from_iter(
+            led_regions.iter().flat_map(|led_region| query.ranges.within(&led_region.view.region.range)),
+        );
         let writes_ended = pin!(self.writes_ended(query, &ranges));
         if let Either::Right(_) = select(writes_ended, self.inner.clock.sleep(WRITE_PATIENCE)).await {
             led_regions.retain(|led_region| {

@@ -232,7 +232,7 @@ impl Service {
         self.inner.caches.rows.write().forget(&KeyRange::default());
     }
 
-    /// Records the safe point that PD granted in response to a request sent at `asked`.
+    /// Records the safe point that PD granted in response to a request sent at `requested_at`.
     pub fn safe_point_granted(&self, requested_at: Instant, grant: &SafePointGrant) {
         self.inner.safe_point.granted(requested_at, grant);
     }

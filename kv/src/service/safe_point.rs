@@ -75,8 +75,8 @@ impl SafePoint {
         Timestamp(self.collect_below.load(Ordering::SeqCst))
     }
 
-    /// Records the GC safe points and the lease that PD has granted. The lease is counted from `asked`, which must not
-    /// be later than the time at which the request was sent.
+    /// Records the GC safe points and the lease that PD has granted. The lease is counted from `requested_at`, which
+    /// must not be later than the time at which the request was sent.
     pub(super) fn granted(&self, requested_at: Instant, grant: &wire::SafePointGrant) {
         // Store the safe point before the lease, so that a thread that sees the lease also sees its safe point.
         self.refuse_below.fetch_max(grant.refuse_below, Ordering::SeqCst);

@@ -160,7 +160,7 @@ impl Call<'_> {
     /// one of the keys after PD issued `floor`, returns a new timestamp from PD, so that the write commits after that
     /// read.
     ///
-    /// `known` is the count of such reads that the store had reported before `floor` was fetched (`newest.rs`).
+    /// `newest_reads` is the count of such reads that the store had reported before `floor` was fetched (`newest.rs`).
     pub(super) async fn floor_above_reads(
         &self,
         published: &MemoryLockGuard,

@@ -72,8 +72,8 @@ pub struct FoundingState {
 }
 
 impl FoundingState {
-    /// Creates the bootstrap state machine from the node's durable state. `held` is the persisted founding record (the
-    /// new cluster's id and first members), if any. `started` tells whether the node's store has ever run.
+    /// Creates the bootstrap state machine from the node's durable state. `record` is the persisted founding record
+    /// (the new cluster's id and first members), if any. `started` tells whether the node's store has ever run.
     pub fn new(
         me: Founder,
         join: &[String],

@@ -50,7 +50,7 @@ impl World {
         &mut self.hosts.get_mut(address).expect("a known node").founding
     }
 
-    /// Carries out the bootstrap action `step` for the node `of`, as `Membership` does in production.
+    /// Carries out the bootstrap action `step` for the node `address`, as `Membership` does in production.
     fn follow(&mut self, address: &str, step: &Step) -> Vec<String> {
         match step {
             Step::Sync(record) => self.me(address).synced(record.clone()),

@@ -113,7 +113,7 @@ impl OldVersions {
         }
     }
 
-    /// Records the safe point that PD granted in response to a heartbeat sent at `asked`.
+    /// Records the safe point that PD granted in response to a heartbeat sent at `requested_at`.
     pub fn granted(&self, requested_at: Instant, grant: &wire::SafePointGrant) {
         self.service.safe_point_granted(requested_at, grant);
     }
@@ -137,7 +137,9 @@ impl OldVersions {
             let garbage = {
                 let swept = self.swept.lock();
                 let last_sweep = |replica: &ReplicaStatus| swept.get(&replica.view.region.id).copied();
-                led_regions.iter().any(|replica| last_sweep(replica).is_none_or(|swept| swept.may_hold_garbage(replica)))
+                led_regions
+                    .iter()
+                    .any(|replica| last_sweep(replica).is_none_or(|swept| swept.may_hold_garbage(replica)))
             };
             self.garbage.store(garbage, Ordering::Relaxed);
             done = all.then_some(progress);

@@ -214,9 +214,9 @@ impl PdClient {
         target.candidates.get(target.turn % count).copied()
     }
 
-    /// Records that `asked` is not PD, and that `hint` may be.
+    /// Records that `asked_store` is not PD, and that `hint` may be.
     fn record_redirect(&self, asked_store: StoreId, hint: Option<StoreId>) {
-        // Ignore a hint that points back to `asked`, which has just said that it is not PD. Try the other stores
+        // Ignore a hint that points back to `asked_store`, which has just said that it is not PD. Try the other stores
         // instead.
         self.inner.target.lock().leader = hint.filter(|h| *h != asked_store);
     }
@@ -296,7 +296,8 @@ impl PdClient {
         Err(failed)
     }
 
-    /// Completes when this node's replica of region 1 (if it has one) learns that another store than `asked` leads.
+    /// Completes when this node's replica of region 1 (if it has one) learns that another store than `asked_store`
+    /// leads.
     async fn moved_from(&self, asked_store: StoreId) -> StoreId {
         let Some(role) = self.inner.local.read().as_ref().map(|(_, role)| role.clone()) else {
             return std::future::pending().await;

@@ -412,8 +412,14 @@ impl Heartbeat {
         let (Some(replica), Some(from)) = (replica, removed_region.peers.first().copied()) else { return };
         let to = Some(replica.view.peer.into());
         let (region_id, epoch) = (removed_region.id, removed_region.epoch);
-        let message =
-            wire::RaftMessage { region_id, from: Some(from), to, epoch, gone: Some(removed_region), ..Default::default() };
+        let message = wire::RaftMessage {
+            region_id,
+            from: Some(from),
+            to,
+            epoch,
+            gone: Some(removed_region),
+            ..Default::default()
+        };
         // Ignore a full inbox: PD will point out the stale replica again after the next full heartbeat.
         let _ = self.store.deliver(wire::RaftFrame { messages: vec![message], ..Default::default() });
     }

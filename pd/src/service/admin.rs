@@ -120,7 +120,8 @@ fn not_yet(state: &State, now: ClockReading, request: &PlanRequest) -> Option<St
         Some(Asked::TransferLeader(r)) => (vec![r.region_id], &[][..]),
         None => return None,
     };
-    let named_regions = ids.into_iter().filter(|id| *id != 0).map(|id| (state.cluster.region(RegionId(id)), id.to_string()));
+    let named_regions =
+        ids.into_iter().filter(|id| *id != 0).map(|id| (state.cluster.region(RegionId(id)), id.to_string()));
     let of_keys = keys.iter().map(|key| (state.cluster.region_of(key), format!("of key {}", hex(key))));
     named_regions.chain(of_keys).find_map(|(view, description)| match view {
         // A new PD cannot tell yet whether the region exists.

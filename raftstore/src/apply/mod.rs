@@ -230,7 +230,7 @@ impl<'a> ApplyBatch<'a> {
         Ok(())
     }
 
-    /// Returns the region's latest metadata. That is `known`, which came with the apply task, unless the applier has
+    /// Returns the region's latest metadata. That is `region`, which came with the apply task, unless the applier has
     /// changed the region since.
     fn current(&mut self, region: Arc<Region>) -> Arc<Region> {
         match self.ahead.get(&region.id) {

@@ -60,7 +60,7 @@ enum UnsyncedChange {
 }
 
 impl Durability {
-    /// Applies the unsynced changes that survive a crash: the first `kept` batches, and all ingested files.
+    /// Applies the unsynced changes that survive a crash: the first `surviving` batches, and all ingested files.
     fn replay(synced: &mut [BTreeMap<Bytes, Bytes>; CF_COUNT], unsynced: &VecDeque<UnsyncedChange>, surviving: usize) {
         let mut batches = 0;
         for change in unsynced {
@@ -122,8 +122,8 @@ impl MemoryEngine {
         self.shared.state.read().durability.as_ref().map_or(0, written)
     }
 
-    /// Returns the engine as a restart would find it if only the first `kept` unsynced batches reached the disk. An
-    /// engine that is not [`MemoryEngine::crashable`] keeps everything.
+    /// Returns the engine as a restart would find it if only the first `surviving` unsynced batches reached the disk.
+    /// An engine that is not [`MemoryEngine::crashable`] keeps everything.
     pub fn after_crash(&self, surviving: usize) -> Self {
         let state = self.shared.state.read();
         let Some(durability) = &state.durability else { return self.clone() };

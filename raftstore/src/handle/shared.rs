@@ -197,7 +197,7 @@ impl Replicas {
         self.with(region, |replica| replica.resolved.lock().told(mark, replica.applied()));
     }
 
-    /// Calls `look` on the region's replica; `None` if the store has none.
+    /// Calls `inspect` on the region's replica; `None` if the store has none.
     pub(crate) fn with<T>(&self, region: RegionId, inspect: impl FnOnce(&ReplicaShared) -> T) -> Option<T> {
         self.shards[shard(region)].load().get(&region).map(|replica| inspect(replica))
     }

@@ -81,8 +81,8 @@ impl MemoryLog {
         self.state.lock().synced_batches
     }
 
-    /// Returns the log as a restart would find it if only the first `kept` unsynced batches reached the disk. A log
-    /// that is not [`MemoryLog::crashable`] keeps everything.
+    /// Returns the log as a restart would find it if only the first `surviving` unsynced batches reached the disk. A
+    /// log that is not [`MemoryLog::crashable`] keeps everything.
     pub fn after_crash(&self, surviving: usize) -> Self {
         let state = self.state.lock();
         let Some(synced) = &state.synced else {

@@ -184,11 +184,16 @@ pub(crate) fn with_peers(region: &Region, peers: Vec<Peer>) -> Region {
 
 /// Converts the region's membership to raft-rs's type.
 pub(crate) fn conf_state(region: &Region) -> ConfState {
-    let peers_with = |roles: &[PeerRole]| region.peers.iter().filter(|p| roles.contains(&p.role)).map(|p| p.id.0).collect();
+    let peers_with =
+        |roles: &[PeerRole]| region.peers.iter().filter(|p| roles.contains(&p.role)).map(|p| p.id.0).collect();
     ConfState {
         voters: peers_with(&[PeerRole::Voter, PeerRole::IncomingVoter]),
         learners: peers_with(&[PeerRole::Learner]),
-        voters_outgoing: if is_joint(region) { peers_with(&[PeerRole::Voter, PeerRole::DemotingVoter]) } else { Vec::new() },
+        voters_outgoing: if is_joint(region) {
+            peers_with(&[PeerRole::Voter, PeerRole::DemotingVoter])
+        } else {
+            Vec::new()
+        },
         learners_next: peers_with(&[PeerRole::DemotingVoter]),
         ..ConfState::default()
     }

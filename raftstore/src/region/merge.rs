@@ -400,8 +400,8 @@ impl Replica {
     }
 
     /// Returns whether this leader may propose CommitMerge, to take over the neighbour `source`. The local replica of
-    /// `source` must match the request `ask`. Also, all peers of this region must be nearly caught up in the current
-    /// term, so that none will need a snapshot.
+    /// `source` must match the request `request`. Also, all peers of this region must be nearly caught up in the
+    /// current term, so that none will need a snapshot.
     fn may_absorb(&self, source: &Region, prepared: &PreparedMerge, request: &wire::MergeAsk) -> bool {
         let source_epoch = request.source_epoch.map(Epoch::from);
         let fits = Some(source.epoch) == source_epoch

@@ -140,8 +140,8 @@ impl Snapshots {
         self.retained.iter_mut().for_each(|retained| retained.outdated = true);
     }
 
-    /// Records the result of building an outgoing snapshot: `made` is its log index, or `None` if building failed.
-    /// Returns whether raft-rs may send the snapshot.
+    /// Records the result of building an outgoing snapshot: `snapshot_index` is its log index, or `None` if building
+    /// failed. Returns whether raft-rs may send the snapshot.
     pub(super) fn made(
         &mut self,
         id: SnapshotId,

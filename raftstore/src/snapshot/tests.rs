@@ -148,7 +148,7 @@ fn dies_after(steps: usize, disk: Disk, maker: &dyn Engine, crash: impl FnOnce(D
 #[test]
 fn a_crash_behind_any_step_ends_in_one_state_in_memory() {
     for steps in 0..=STEPS {
-        // `kept` is how many of the unsynced writes survive the crash: none, one or all.
+        // `surviving` is how many of the unsynced writes survive the crash: none, one or all.
         for surviving in [0, 1, 100] {
             let (engine, log) = (MemoryEngine::crashable(), Arc::new(MemoryLog::crashable()));
             let crash = {

@@ -124,7 +124,9 @@ impl StoreCore {
         if let Some(removed_from) = &envelope.gone {
             // Act on a removal notice only if it is for this peer id. The store may have rejoined the region as a new
             // peer since.
-            if let (Ok(removed_from), true) = (Region::try_from(removed_from.clone()), to.is_some_and(|to| to.id == own_id)) {
+            if let (Ok(removed_from), true) =
+                (Region::try_from(removed_from.clone()), to.is_some_and(|to| to.id == own_id))
+            {
                 replica.told_of_removal(removed_from, out);
             }
         } else if !replica.answer_stranger(&envelope, out) {

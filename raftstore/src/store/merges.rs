@@ -151,9 +151,9 @@ impl StoreCore {
         }
     }
 
-    /// Returns whether the local tombstone of the merge target shows that its peer `own` moved past the epoch `then`,
-    /// and was later merged into a third region. Unless the source has a tombstone here too, the source's merge can
-    /// then never commit.
+    /// Returns whether the local tombstone of the merge target shows that its peer `own_peer` moved past the epoch
+    /// `then`, and was later merged into a third region. Unless the source has a tombstone here too, the source's merge
+    /// can then never commit.
     fn ended_behind(&self, target: RegionId, own_peer: Peer, then: Epoch) -> bool {
         let ended =
             |buried: &Tombstone| buried.peer == own_peer.id && buried.merged.is_some() && moved_on(buried.epoch, then);

@@ -41,7 +41,7 @@ pub(crate) fn reach(continuous: &[Span], backup: Timestamp) -> Option<Timestamp>
     continuous.iter().find(|span| (span.since..=span.until).contains(&backup)).map(|span| span.until)
 }
 
-/// Chooses the fewest of the ascending `segments` that cover `wanted`.
+/// Chooses the fewest of the ascending `segments` that cover `span`.
 pub(crate) fn cover(segments: &[Span], span: Span) -> Result<Vec<Span>, CoverageError> {
     let (mut chosen, mut reached, mut rest) = (Vec::new(), span.since, segments.iter().copied().peekable());
     while reached < span.until {

@@ -97,7 +97,7 @@ impl Tasks {
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
-    /// Spawns `task`. If it panics, only that task ends, and the panic is logged under the name `what`.
+    /// Spawns `task`. If it panics, only that task ends, and the panic is logged under the name `description`.
     pub fn run(&self, description: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         self.tracker.spawn_on(catch_panic(description, task), &self.runtime);
     }

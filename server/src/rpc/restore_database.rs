@@ -42,7 +42,8 @@ impl RemoteBackup {
         self.requests.message().await.ok().flatten().and_then(|request| request.step).ok_or_else(disconnected)
     }
 
-    /// Asks for the ranges `wanted`, if there are any. Returns the next records, or `None` at the end of the ranges.
+    /// Asks for the ranges `wanted_ranges`, if there are any. Returns the next records, or `None` at the end of the
+    /// ranges.
     async fn next_records(&mut self, wanted_ranges: Option<Vec<KeyRange>>) -> SqlResult<Option<Records>> {
         if let Some(ranges) = wanted_ranges {
             let step = Some(Step::Wanted(Wanted { ranges: ranges.iter().map(Into::into).collect() }));

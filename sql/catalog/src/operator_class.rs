@@ -30,10 +30,15 @@ impl KeyClass<'_> {
 }
 
 impl CatalogSnapshot {
-    /// Returns the class of a new index key of the type `of`: the one that it names, or else the default one.
+    /// Returns the class of a new index key of the type `type_oid`: the one that it names, or else the default one.
     ///
     /// Fails with 42704 if there is none, with 42804 if it is for another type, and with 0A000 if it is a user's.
-    pub fn class_of_key(&self, method: &str, type_oid: u32, explicit_class: Option<&RelationName>) -> SqlResult<KeyClass<'_>> {
+    pub fn class_of_key(
+        &self,
+        method: &str,
+        type_oid: u32,
+        explicit_class: Option<&RelationName>,
+    ) -> SqlResult<KeyClass<'_>> {
         let Some(explicit_class) = explicit_class else {
             self.check_no_user_default(method, type_oid)?;
             return self.class_of_stored_key(method, type_oid, None);
@@ -47,7 +52,8 @@ impl CatalogSnapshot {
             if self.user_classes(method).any(|(candidate, ..)| is_named(&candidate)) {
                 return Err(SqlError::unsupported("an index with a user-defined operator class"));
             }
-            let is_here = |class: &&IndexClass| class.name == explicit_class.name && self.schema_of_class(class) == Some(schema);
+            let is_here =
+                |class: &&IndexClass| class.name == explicit_class.name && self.schema_of_class(class) == Some(schema);
             if index_classes::of_method(method).any(|class| is_here(&class)) {
                 return self.class_of_stored_key(method, type_oid, Some(explicit_class));
             }
@@ -82,7 +88,7 @@ impl CatalogSnapshot {
         })
     }
 
-    /// Fails with 0A000 if a user-defined class may be the default for the type `of`.
+    /// Fails with 0A000 if a user-defined class may be the default for the type `type_oid`.
     pub fn check_no_user_default(&self, method: &str, type_oid: u32) -> SqlResult<()> {
         let accepts = |input: u32| {
             input == pg::types::below_domains(type_oid, -1).0 || index_classes::input_types(type_oid).contains(&input)

@@ -156,12 +156,15 @@ impl CatalogSnapshot {
         let mismatch =
             |detail: &str| Err(SqlError::new(SqlState::INVALID_COLUMN_REFERENCE, &*refusal).with_detail(detail));
         if !is_full
-            && lists().any(|(listed_table, listed)| names(listed_table, &listed.filter_columns).iter().any(|name| !key.contains(name)))
+            && lists().any(|(listed_table, listed)| {
+                names(listed_table, &listed.filter_columns).iter().any(|name| !key.contains(name))
+            })
         {
             return mismatch("Column used in the publication WHERE expression is not part of the replica identity.");
         }
-        let mut column_lists =
-            lists().filter(|(_, listed)| !listed.columns.is_empty()).map(|(listed_table, listed)| names(listed_table, &listed.columns));
+        let mut column_lists = lists()
+            .filter(|(_, listed)| !listed.columns.is_empty())
+            .map(|(listed_table, listed)| names(listed_table, &listed.columns));
         if column_lists.any(|listed| is_full || key.iter().any(|name| !listed.contains(name))) {
             return mismatch("Column list used by the publication does not cover the replica identity.");
         }

@@ -111,7 +111,7 @@ impl SequenceDescriptor {
         Value { last: self.first, called: false }
     }
 
-    /// Returns up to `wanted` values after `value` (fewer if the limit comes first), and the new state. Fails with
+    /// Returns up to `count` values after `value` (fewer if the limit comes first), and the new state. Fails with
     /// 2200H if a sequence without CYCLE has reached its limit.
     pub fn advance(&self, value: Value, count: u64) -> SqlResult<(Block, Value)> {
         let Options { increment, min, max, .. } = self.options;

@@ -110,8 +110,8 @@ impl RowType {
 
 impl DatabaseTypes {
     /// Finds or builds the set of user-defined types that matches `catalog`, and records it as the database's most
-    /// recently loaded set. `own` is the session's uncommitted set, which is reused if it matches. The set has the row
-    /// types of `tables`.
+    /// recently loaded set. `uncommitted` is the session's uncommitted set, which is reused if it matches. The set has
+    /// the row types of `tables`.
     fn learn(
         &self,
         catalog: &CatalogSnapshot,

@@ -203,7 +203,9 @@ impl Estimate {
     /// Returns the estimated row count of an inner join with `right` on the equalities `on`.
     pub fn join_rows(&self, right: &Estimate, on: &[(Expr, Expr)]) -> f64 {
         let (mut product, mut most, mut smallest_table) = (1.0, 1.0_f64, f64::INFINITY);
-        for (left_key, right_key) in on.iter().map(|(left_key, right_key)| (self.origin(left_key), right.origin(right_key))) {
+        for (left_key, right_key) in
+            on.iter().map(|(left_key, right_key)| (self.origin(left_key), right.origin(right_key)))
+        {
             let distinct = left_key.distinct.max(right_key.distinct);
             (product, most) = (product * distinct, most.max(distinct));
             smallest_table = smallest_table.min(left_key.table_rows).min(right_key.table_rows);

@@ -157,7 +157,7 @@ impl ExecutedCommand {
             .collect()
     }
 
-    /// Returns everything that the command has dropped. `named` are the objects of DROP or DROP OWNED.
+    /// Returns everything that the command has dropped. `targets` are the objects of DROP or DROP OWNED.
     pub fn dropped(&self, mut targets: Vec<Address>) -> DroppedObjects {
         let (before, after) = (&self.before, &self.after);
         // A dropped column stays in `pg_attribute` under another name.

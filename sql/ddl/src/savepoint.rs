@@ -138,8 +138,8 @@ impl PendingDdl {
         }
     }
 
-    /// Returns the data to delete on a rollback to the earlier state `kept`: the storage ids (key prefixes) of the
-    /// tables created since, and the indexes built since on existing tables.
+    /// Returns the data to delete on a rollback to the earlier state `kept_pending`: the storage ids (key prefixes) of
+    /// the tables created since, and the indexes built since on existing tables.
     pub fn made_since(&self, kept_pending: Option<&PendingDdl>) -> (Vec<u32>, Vec<(u32, u32)>) {
         let all = |pending: &PendingDdl| -> BTreeSet<u32> {
             pending.unpublished.iter().chain(&pending.discarded).copied().collect()

@@ -288,7 +288,7 @@ impl Backends {
         self.all.lock().len()
     }
 
-    /// Returns the number of sessions for which `wanted` is true.
+    /// Returns the number of sessions for which `is_wanted` is true.
     pub fn count(&self, is_wanted: impl Fn(&Backend) -> bool) -> usize {
         self.all.lock().values().filter(|backend| is_wanted(backend)).count()
     }

@@ -105,7 +105,7 @@ pub async fn fetch(client: &kv::Client) -> SqlResult<Vec<StatementStatus>> {
     Ok(all.into_values().collect())
 }
 
-/// Adds the statistics `more` to `known`. Mean and variance are combined by the numerically stable formula of Chan,
+/// Adds the statistics `more` to `status`. Mean and variance are combined by the numerically stable formula of Chan,
 /// Golub and LeVeque (1979).
 fn merge(status: &mut StatementStatus, more: &StatementStatus) {
     let (before, added, distance) = (status.calls as f64, more.calls as f64, more.mean_ms - status.mean_ms);

@@ -146,7 +146,7 @@ impl Graph {
         found.map(matches).map_err(|error| error.to_string())
     }
 
-    /// Returns at least the `wanted` nearest linked nodes that pass `test`, by comparing all of them.
+    /// Returns at least the `result_count` nearest linked nodes that pass `test`, by comparing all of them.
     fn compare_all(
         &self,
         query: &[u8],

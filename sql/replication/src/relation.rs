@@ -191,7 +191,8 @@ impl Relation {
         }))
     }
 
-    /// Decodes the `wanted` columns of a row. Returns `None` if there is no row, or it passes none of the filters.
+    /// Decodes the `wanted_columns` columns of a row. Returns `None` if there is no row, or it passes none of the
+    /// filters.
     fn passing_row(
         &self,
         stored: Option<&(Bytes, Bytes)>,

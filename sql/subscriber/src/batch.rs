@@ -307,7 +307,7 @@ impl<'a> Batch<'a> {
             .ok_or_else(|| SqlError::internal("a row was routed to an unknown table"))
     }
 
-    /// Adds the row that a write needs to `wanted`, or notes that its key must be looked for.
+    /// Adds the row that a write needs to `requests`, or notes that its key must be looked for.
     fn plan_read(&mut self, destination: &Arc<Destination>, write: &Write, requests: &mut Vec<RowLockRequest>) {
         let table = destination.table();
         match write {
@@ -326,7 +326,7 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Finds the keys of the rows that are not identified by their primary key, and adds them to `wanted`. That takes
+    /// Finds the keys of the rows that are not identified by their primary key, and adds them to `requests`. That takes
     /// one read of an index, or one scan, for each table.
     fn find_candidates(&mut self, requests: &mut Vec<RowLockRequest>) -> SqlResult<()> {
         for table_batch in self.tables.values_mut().filter(|candidate| !candidate.candidates.is_empty()) {

@@ -188,8 +188,8 @@ fn defaults(catalog: &CatalogSnapshot, table: &Table, positions: &[usize]) -> Sq
 }
 
 impl Destination {
-    /// Prepares `table`, which is `named` or one of its partitions. `named_positions` are the positions of the remote
-    /// columns in `named`. The table's triggers, if it has any, are in `names`.
+    /// Prepares `table`, which is `named_table` or one of its partitions. `named_positions` are the positions of the
+    /// remote columns in `named_table`. The table's triggers, if it has any, are in `names`.
     fn new(
         table: &Table,
         remote: &RemoteRelation,

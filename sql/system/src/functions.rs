@@ -268,7 +268,11 @@ fn number(datum: &Datum) -> Option<u32> {
 }
 
 /// Deparses a view, function or trigger. `arguments` holds its oid or name, and optionally the `pretty` flag.
-pub fn shown(snapshot: &CatalogSnapshot, definition_function: DefinitionFunction, arguments: &[Datum]) -> SqlResult<Datum> {
+pub fn shown(
+    snapshot: &CatalogSnapshot,
+    definition_function: DefinitionFunction,
+    arguments: &[Datum],
+) -> SqlResult<Datum> {
     let function = |name: &str| {
         let parts = oids::split_name(name);
         let mut functions = snapshot.of_kind(ObjectKind::Function);
@@ -387,7 +391,8 @@ impl FunctionCatalog {
         ToastTable::with_oid(&self.0, number(datum)?)
     }
 
-    /// Returns the oid in the column `wanted` of the row of `pg_class` that has this oid in the column `known`.
+    /// Returns the oid in the column `result_column` of the row of `pg_class` that has this oid in the column
+    /// `key_column`.
     fn class_column(&self, key_column: &str, oid: &Datum, result_column: &str) -> SqlResult<Option<u32>> {
         let Some(classes) = crate::table(&self.0, PG_CATALOG, "pg_class")? else { return Ok(None) };
         let row = number(oid).and_then(|oid| classes.find(key_column, &Value::Oid(oid))?.pop());

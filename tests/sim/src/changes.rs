@@ -136,7 +136,13 @@ impl RegionChanger {
 
     /// Requests a random region split or merge. Does nothing if `border`, the workload's generator, returns no split
     /// keys.
-    async fn reshape(&self, led_regions: &[LedRegion], border: &SplitKeyGenerator, next_id: &mut u64, rng: &mut ChaCha8Rng) {
+    async fn reshape(
+        &self,
+        led_regions: &[LedRegion],
+        border: &SplitKeyGenerator,
+        next_id: &mut u64,
+        rng: &mut ChaCha8Rng,
+    ) {
         let count = rng.random_range(1..=3);
         let mut keys: Vec<_> = (0..count).filter_map(|_| border(rng)).collect();
         keys.sort_unstable();
@@ -149,7 +155,9 @@ impl RegionChanger {
     }
 
     async fn split(&self, led_regions: &[LedRegion], keys: Vec<Bytes>, next_id: &mut u64) {
-        let inside = |led_region: &&LedRegion, key: &Bytes| led_region.region.range.contains(key) && led_region.region.range.start != *key;
+        let inside = |led_region: &&LedRegion, key: &Bytes| {
+            led_region.region.range.contains(key) && led_region.region.range.start != *key
+        };
         let Some(led_region) = keys.first().and_then(|key| led_regions.iter().find(|l| inside(l, key))) else { return };
         if self.led().len() >= REGIONS_AT_MOST {
             return;

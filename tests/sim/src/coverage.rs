@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, fmt};
 pub struct Coverage(BTreeMap<&'static str, u64>);
 
 impl Coverage {
-    /// Adds `by` to the counter of the event `what`.
+    /// Adds `by` to the counter of the event `event`.
     pub fn add(&mut self, event: &'static str, by: u64) {
         *self.0.entry(event).or_default() += by;
     }
@@ -19,7 +19,7 @@ impl Coverage {
     pub fn get(&self, event: &str) -> u64 {
         self.0.get(event).copied().unwrap_or_default()
     }
-    /// Returns the events in `wanted` that have never happened.
+    /// Returns the events in `required` that have never happened.
     pub fn missing(&self, required: &[&'static str]) -> Vec<&'static str> {
         required.iter().copied().filter(|event| self.get(event) == 0).collect()
     }

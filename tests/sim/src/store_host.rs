@@ -426,7 +426,8 @@ pub fn leads_beside_heirs(handle: &StoreHandle) -> BTreeSet<(RegionId, Term)> {
         };
         voters.clone().any(level)
     };
-    let led_regions = handle.statuses().into_iter().filter(|status| status.view.role == Role::Leader && has_heir(status));
+    let led_regions =
+        handle.statuses().into_iter().filter(|status| status.view.role == Role::Leader && has_heir(status));
     led_regions.map(|status| (status.view.region.id, status.view.term)).collect()
 }
 

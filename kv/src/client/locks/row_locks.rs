@@ -276,8 +276,8 @@ impl Txn {
         Ok(rows)
     }
 
-    /// Locks the keys in `ask`, which is a subset of `keys` and need not be sorted. Returns one row for each of `keys`,
-    /// with a default row for those that are not in `ask`.
+    /// Locks the keys in `requested_keys`, which is a subset of `keys` and need not be sorted. Returns one row for each
+    /// of `keys`, with a default row for those that are not in `requested_keys`.
     async fn lock_any_order(
         &self,
         keys: &[Bytes],

@@ -139,8 +139,8 @@ impl Txn {
     }
 }
 
-/// Merges `own`, the transaction's buffered writes in key order, into a page of rows from the store. Truncates the
-/// result at the row limit.
+/// Merges `own_writes`, the transaction's buffered writes in key order, into a page of rows from the store. Truncates
+/// the result at the row limit.
 fn merge(
     page: &mut SpanPage,
     span: &KeyRange,

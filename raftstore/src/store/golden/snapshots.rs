@@ -93,7 +93,11 @@ impl Script {
                     let how = outcome
                         .as_ref()
                         .map_or_else(|reason| format!("did not arrive: {reason}"), |()| "arrived".into());
-                    writeln!(self.output, "s{id} hears that its snapshot of r{} for p{} {how}", snapshot_id.region.0, peer.0)?;
+                    writeln!(
+                        self.output,
+                        "s{id} hears that its snapshot of r{} for p{} {how}",
+                        snapshot_id.region.0, peer.0
+                    )?;
                 }
                 Event::SnapshotArrived(arrived) => {
                     writeln!(self.output, "s{id} has the files of a snapshot of r{}", arrived.message.region_id)?;

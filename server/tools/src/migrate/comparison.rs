@@ -61,7 +61,8 @@ pub(super) async fn checksum(client: &Client, table: &Table, columns: &str) -> a
 
 /// Returns the checksums of a table at the source and in the target.
 pub(super) async fn checksums(source: &Source, target: &Target, table: &Table) -> anyhow::Result<(Checksum, Checksum)> {
-    let [source_sum, target_sum] = [&source.client, &target.client].map(|client| checksum(client, table, &table.columns));
+    let [source_sum, target_sum] =
+        [&source.client, &target.client].map(|client| checksum(client, table, &table.columns));
     futures::future::try_join(source_sum, target_sum).await.with_context(|| format!("comparing {}", table.name))
 }
 

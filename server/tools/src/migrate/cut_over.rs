@@ -76,8 +76,10 @@ pub(super) async fn run(
         let (source_sum, target_sum) = comparison::checksums(source, target, table).await?;
         rows += source_sum.rows;
         if source_sum != target_sum {
-            differences
-                .push(format!("{}: {} rows at the source, {} in the cluster", table.name, source_sum.rows, target_sum.rows));
+            differences.push(format!(
+                "{}: {} rows at the source, {} in the cluster",
+                table.name, source_sum.rows, target_sum.rows
+            ));
         }
     }
     for (table, copy) in others.into_iter().zip(copies) {

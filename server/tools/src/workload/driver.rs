@@ -142,7 +142,8 @@ impl Driver {
         notes: &HistoryRecorder,
     ) -> anyhow::Result<()> {
         let until = self.now() + Duration::from_secs(pace.seconds);
-        let sessions = (0..pace.sessions).map(|session_number| self.session(load, level, pace, session_number, until, notes));
+        let sessions =
+            (0..pace.sessions).map(|session_number| self.session(load, level, pace, session_number, until, notes));
         let numbers = join_all(sessions).await;
         if notes.tally().committed == 0 {
             bail!("no transaction was committed: there is nothing to check");
@@ -151,9 +152,9 @@ impl Driver {
         self.look(load, number, notes).await
     }
 
-    /// Runs the transactions of one client (number `seat`) until the time `until`. After a broken connection or an
-    /// unknown outcome, the client reconnects, and the history records it under a new session number. Returns the last
-    /// such number.
+    /// Runs the transactions of one client (number `session_number`) until the time `until`. After a broken connection
+    /// or an unknown outcome, the client reconnects, and the history records it under a new session number. Returns the
+    /// last such number.
     async fn session(
         &self,
         load: &dyn Load,

@@ -98,7 +98,7 @@ impl HistoryRecorder {
         open.transactions.iter_mut().for_each(|transactions| transactions.push(transaction.clone()));
     }
 
-    /// Counts one occurrence of the error with the description `what`.
+    /// Counts one occurrence of the error with the description `description`.
     pub(super) fn error(&self, description: &str) {
         let errors = &mut self.open.lock().tally.errors;
         match errors.get_mut(description) {

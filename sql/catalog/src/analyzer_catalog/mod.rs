@@ -321,8 +321,10 @@ pub fn for_change(statement: &pg::ParsedStatement, snapshot: &CatalogSnapshot) -
     let (text, mut requested_objects) = (statement.text(), RequestedObjects::defining(statement.text(), snapshot));
     let words = words(text);
     let named_objects = snapshot.candidates_in(&words).into_iter().filter_map(|id| snapshot.object(id));
-    let named_objects = named_objects.filter(|object| object.kind != ObjectKind::Schema && names_object(text, &words, object));
-    let named_objects = named_objects.filter(|object| snapshot.searched().begins_with_temporary || !needs_schema(&words, object));
+    let named_objects =
+        named_objects.filter(|object| object.kind != ObjectKind::Schema && names_object(text, &words, object));
+    let named_objects =
+        named_objects.filter(|object| snapshot.searched().begins_with_temporary || !needs_schema(&words, object));
     let changed = with_users(named_objects.map(|object| object.id), snapshot);
     changed.iter().for_each(|id| requested_objects.by_id(*id));
     requested_objects.unnamed();
@@ -730,7 +732,8 @@ impl AnalyzerCatalogBuilder<'_> {
         let routine_ids = table.family.callable.named();
         let called = self.requested.objects.values().filter(|object| {
             let is_type = object.kind == ObjectKind::Type && !object.tables.contains(&table.id);
-            routine_ids.contains(&object.id) || (is_type && texts.iter().any(|text| text.contains(&quoted(&object.name))))
+            routine_ids.contains(&object.id)
+                || (is_type && texts.iter().any(|text| text.contains(&quoted(&object.name))))
         });
         called.into_iter().try_for_each(|function| self.object(function))?;
         let requested = self.requested;

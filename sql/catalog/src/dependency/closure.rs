@@ -40,7 +40,7 @@ pub struct DropClosure<'a> {
 }
 
 impl<'a> DropClosure<'a> {
-    /// Finds everything that dropping the objects `named` would remove. Fails with 2BP01 if one of them is part of
+    /// Finds everything that dropping the objects `targets` would remove. Fails with 2BP01 if one of them is part of
     /// another object and cannot be dropped alone, such as a constraint's index.
     pub fn of(catalog: &'a CatalogSnapshot, targets: &[Address]) -> SqlResult<Self> {
         let mut closure = DropClosure {

@@ -43,7 +43,7 @@ pub(super) fn add<'a>(rows: &mut Rows, catalog: &CatalogSnapshot, objects: impl 
     }
 }
 
-/// Adds the dependencies of an event trigger or of a member of a publication, whose address is `own`.
+/// Adds the dependencies of an event trigger or of a member of a publication, whose address is `address`.
 fn add_referenced(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, address: Address) {
     let (class, kind) =
         if object.kind == ObjectKind::EventTrigger { (PG_PROC, Normal) } else { (PG_PUBLICATION, Auto) };

@@ -171,7 +171,9 @@ impl DependencyCollector<'_> {
         }
         match analyzer_catalog::of_table(table, catalog).and_then(|names| Ok(names.references(table.id, (kind, text))?))
         {
-            Ok(addresses) => self.rows.add(part, Normal, addresses.into_iter().filter(|address| is_droppable(catalog, *address))),
+            Ok(addresses) => {
+                self.rows.add(part, Normal, addresses.into_iter().filter(|address| is_droppable(catalog, *address)))
+            }
             Err(error) => tracing::error!(table = table.name, %error, "the dependencies of an expression are unknown"),
         }
     }

@@ -56,10 +56,9 @@ impl ReferencedRoutines {
     /// user-written function, or a built-in function that depends on the session.
     pub fn needs_session(&self, text: &str) -> bool {
         let referenced_ids = aliases::ids(text);
-        self.objects
-            .iter()
-            .any(|object| object.extension.is_none() && !object.kind.is_text_search() && referenced_ids.contains(&object.id))
-            || pg::binding::needs_session(text)
+        self.objects.iter().any(|object| {
+            object.extension.is_none() && !object.kind.is_text_search() && referenced_ids.contains(&object.id)
+        }) || pg::binding::needs_session(text)
     }
 
     /// Returns true if a default, check or index key of the table needs a client session to be evaluated, for example

@@ -60,7 +60,7 @@ impl ForeignKeyDescriptor {
         self.deferral != Deferral::Never
     }
 
-    /// Returns true if this constraint on the table `own` is equivalent to `other` on the table `others`.
+    /// Returns true if this constraint on the table `table` is equivalent to `other` on the table `others`.
     pub fn is_like(&self, table: &TableDescriptor, others: &TableDescriptor, other: &Self) -> bool {
         let rules = |key: &Self| {
             (

@@ -210,8 +210,8 @@ impl IndexDescriptor {
     pub fn is_deferrable(&self) -> bool {
         self.unique && self.deferral != Deferral::Never
     }
-    /// Returns true if this index is equivalent to the index `other`. `own` and `others` are their respective tables.
-    /// Columns are compared by name.
+    /// Returns true if this index is equivalent to the index `other`. `own_table` and `others` are their respective
+    /// tables. Columns are compared by name.
     pub fn is_like(&self, own_table: &TableDescriptor, others: &TableDescriptor, other: &IndexDescriptor) -> bool {
         let columns = |table: &TableDescriptor, index: &IndexDescriptor| -> Vec<(String, bool, bool)> {
             let column =
@@ -314,7 +314,8 @@ impl ExpressionIndex {
 
     /// Returns the CREATE INDEX statement with the current names, since the stored definition may predate a rename.
     pub fn statement(&self, table: &TableDescriptor) -> String {
-        let method_and_keys = self.definition.split_once(" USING ").map_or("btree ()", |(_, method_and_keys)| method_and_keys);
+        let method_and_keys =
+            self.definition.split_once(" USING ").map_or("btree ()", |(_, method_and_keys)| method_and_keys);
         let (schema, relation, name) = (quoted(&table.schema), quoted(&table.name), quoted(&self.name));
         let unique = if self.unique { "UNIQUE " } else { "" };
         format!("CREATE {unique}INDEX {name} ON {schema}.{relation} USING {method_and_keys}")
@@ -403,8 +404,8 @@ impl TableDescriptor {
             self.family.partitioned_by.iter().chain(self.family.partition.iter().map(|member| &member.constraint));
         columns.chain(checks).chain(keys).chain(partitions).map(String::as_str)
     }
-    /// Keeps only the columns at the positions `kept`, and drops the indexes and foreign keys that use other columns.
-    /// The caller must keep the key columns or set a new key.
+    /// Keeps only the columns at the positions `kept_positions`, and drops the indexes and foreign keys that use other
+    /// columns. The caller must keep the key columns or set a new key.
     pub fn with_columns(mut self, kept_positions: &[usize]) -> TableDescriptor {
         let place = |at: &usize| kept_positions.iter().position(|candidate| candidate == at);
         let all = |columns: &[usize]| columns.iter().map(place).collect::<Option<Vec<usize>>>();

@@ -22,7 +22,8 @@ pub fn definition(snapshot: &CatalogSnapshot, table: &TableDescriptor, oid: u32,
     let (index, exclusion) = with_oid(table, oid)?;
     // The operators of an extension's type are in the schema of that type.
     let operator = |(key, name): (&IndexExpression, &String)| {
-        let base = Some(key.column_type.pg_type.below_domains().oid()).filter(|type_oid| pg::types::is_of_extension(*type_oid));
+        let base = Some(key.column_type.pg_type.below_domains().oid())
+            .filter(|type_oid| pg::types::is_of_extension(*type_oid));
         match base.and_then(pg::oids::object_of).and_then(|id| snapshot.object(id)) {
             Some(operator) if snapshot.searched().schemas().all(|schema| schema != operator.schema) => {
                 format!("OPERATOR({}.{name})", quoted(&operator.schema))

@@ -117,7 +117,9 @@ impl ObjectDescriptor {
         let pg::Object { schema, name, others, tables, mut objects, .. } = now;
         // The SQL analyser reports no dependencies on operators. Keep the old ones that the new statements still use.
         let referenced_ids = pg::aliases::ids(&statements.join("\n"));
-        objects.extend(Vec::from_iter(self.objects.iter().filter(|id| referenced_ids.contains(id) && !objects.contains(id))));
+        objects.extend(Vec::from_iter(
+            self.objects.iter().filter(|id| referenced_ids.contains(id) && !objects.contains(id)),
+        ));
         let version = self.version + 1;
         Arc::new(ObjectDescriptor { schema, name, others, tables, objects, statements, version, ..self.clone() })
     }

@@ -308,7 +308,8 @@ impl Roles {
     /// Returns the default settings for a session of `role` in `database`, ordered from least to most specific.
     pub fn defaults_of(&self, role: u32, database: u32) -> Vec<&SettingDefault> {
         let applies = |default: &&SettingDefault| {
-            default.role.is_none_or(|role_oid| role_oid == role) && default.database.is_none_or(|database_id| database_id == database)
+            default.role.is_none_or(|role_oid| role_oid == role)
+                && default.database.is_none_or(|database_id| database_id == database)
         };
         let mut found: Vec<_> = self.defaults.iter().filter(applies).collect();
         found.sort_by_key(|default| (default.role, default.database));

@@ -609,7 +609,7 @@ impl CatalogSnapshot {
     }
 
     /// Generates a name as PostgreSQL does: `table_column_label`, with a number appended if that name is in use.
-    /// `taken` lists further names to avoid.
+    /// `taken_names` lists further names to avoid.
     pub fn free_name(&self, schema: &str, parts: [&str; 2], label: &str, taken_names: &[String]) -> String {
         let has_key = |name: &str| {
             let mut tables = self.candidates(name).filter_map(|id| self.by_id(id));

@@ -186,8 +186,8 @@ async fn delete_notes(txn: &Txn, batch: &[Garbage]) -> SqlResult<()> {
     Ok(())
 }
 
-/// Deletes the dropped tables and indexes whose deletion the dead SQL nodes in `gone` did not finish. If a table or
-/// index is in the catalog after all, its pending deletion is cancelled instead.
+/// Deletes the dropped tables and indexes whose deletion the dead SQL nodes in `dead_gateways` did not finish. If a
+/// table or index is in the catalog after all, its pending deletion is cancelled instead.
 pub async fn take_over(client: &Client, dead_gateways: &BTreeSet<u64>) -> SqlResult<()> {
     let seen = client.begin().await?;
     let catalog = load(&seen).await?;

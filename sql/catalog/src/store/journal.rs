@@ -134,7 +134,7 @@ pub(crate) struct Update {
 }
 
 impl Update {
-    /// Reads the update from version `known` to the version that `txn` sees. Version 0 is the empty catalog.
+    /// Reads the update from version `known_version` to the version that `txn` sees. Version 0 is the empty catalog.
     pub(crate) async fn read(txn: &Txn, known_version: u64) -> SqlResult<Self> {
         let mut entries = txn.get_many(&[store::version_key(), slot(known_version + 1)]).await?;
         let version = store::version_of(entries.remove(0))?;
@@ -184,7 +184,7 @@ impl Update {
     }
 
     /// Returns the ids of the tables that this update may create, change or drop when it is applied to the catalog
-    /// `known`.
+    /// `catalog`.
     pub(crate) fn touched(&self, catalog: &CatalogSnapshot) -> Vec<u32> {
         let ids = self.records.iter().filter_map(|record| match record {
             Record::Table(table) => Some(table.id),

@@ -126,7 +126,8 @@ pub fn corrupt(description: &str) -> SqlError {
     SqlError::new(SqlState::DATA_CORRUPTED, format!("the system catalog is damaged: {description}"))
 }
 
-/// Converts the bytes of a stored number to an array. Fails with XX001, naming `what`, if their length is not `N`.
+/// Converts the bytes of a stored number to an array. Fails with XX001, naming `description`, if their length is not
+/// `N`.
 pub fn number<const N: usize>(bytes: &[u8], description: &str) -> SqlResult<[u8; N]> {
     bytes.try_into().map_err(|_| corrupt(description))
 }
@@ -230,8 +231,8 @@ pub async fn load(txn: &Txn) -> SqlResult<CatalogSnapshot> {
     catch_up(txn, &CatalogSnapshot::default()).await
 }
 
-/// Returns the catalog that `txn` sees. Starts from `known`, an older catalog of all databases, and applies the changes
-/// made since then.
+/// Returns the catalog that `txn` sees. Starts from `catalog`, an older catalog of all databases, and applies the
+/// changes made since then.
 pub async fn catch_up(txn: &Txn, catalog: &CatalogSnapshot) -> SqlResult<CatalogSnapshot> {
     Ok(Update::read(txn, catalog.version).await?.applied_to(catalog))
 }
@@ -260,7 +261,7 @@ pub(crate) fn version_of(stored: Option<Bytes>) -> SqlResult<u64> {
 /// Writes the catalog `changes` in `txn`, and returns the new catalog version. Other catalog changes wait until `txn`
 /// ends.
 ///
-/// - `known` is a recent catalog of all databases.
+/// - `known_catalog` is a recent catalog of all databases.
 /// - `owner` is the id of the SQL node that will delete the data of dropped tables and indexes.
 /// - `locks` is a session and a list of table ids. The commit releases that session's locks on those tables.
 ///
@@ -341,7 +342,7 @@ async fn locked(txn: &Txn, keys: Vec<Bytes>) -> SqlResult<Vec<Option<Bytes>>> {
     Ok(txn.lock_rows(&keys, &lock).await?.into_iter().map(|row| row.value).collect())
 }
 
-/// Reads a sequence's stored descriptor, and returns it unless the caller's descriptor `known` is newer. Fails with
+/// Reads a sequence's stored descriptor, and returns it unless the caller's descriptor `sequence` is newer. Fails with
 /// 42P01 if the sequence was dropped.
 async fn newest(txn: &Txn, sequence: &Sequence) -> SqlResult<Sequence> {
     match txn.get(&id_key(SEQUENCES, sequence.id)).await? {
@@ -414,13 +415,13 @@ fn put_value(txn: &Txn, sequence: &Sequence, value: Value) -> SqlResult<()> {
     Ok(txn.put(id_key(SEQUENCE_VALUES, sequence.value_id), bytes.freeze())?)
 }
 
-/// Reserves between 1 and `wanted` values of a sequence. The reservation is never rolled back. Fails with 2200H if the
+/// Reserves between 1 and `count` values of a sequence. The reservation is never rolled back. Fails with 2200H if the
 /// sequence has reached its limit.
 pub async fn reserve(client: &Client, sequence: &Sequence, count: u64) -> SqlResult<Block> {
     reserve_with_spare(client, sequence, count, 0).await
 }
 
-/// Reserves up to `wanted` values of a sequence, like `reserve`.
+/// Reserves up to `count` values of a sequence, like `reserve`.
 ///
 /// Whenever this updates the stored sequence, it reserves `spare` more values and leaves them with the region's Raft
 /// leader. Later calls from any node take those values without a transaction.

@@ -54,7 +54,7 @@ impl Barriers {
         self.lowered.notify_waiters();
     }
 
-    /// Removes the locks that the holders in `gone` had on `table` from this node's local copy. Call it for holders
+    /// Removes the locks that the holders in `departed` had on `table` from this node's local copy. Call it for holders
     /// that [`Barriers::on`] returned, but that the table's stored lock record no longer lists.
     pub fn lower(&self, table: u32, departed: &[Holder]) {
         for holder in departed {
@@ -82,8 +82,8 @@ impl Barriers {
 
     /// Returns true if `session` must wait for another session's lock before it uses the table in `mode`.
     ///
-    /// `held` is the set of modes that `session` already holds on the table. Locks that conflict with `held` are
-    /// ignored: they are themselves waiting for `session`, so waiting for them would deadlock.
+    /// `held_modes` is the set of modes that `session` already holds on the table. Locks that conflict with
+    /// `held_modes` are ignored: they are themselves waiting for `session`, so waiting for them would deadlock.
     pub fn stop(&self, table: u32, mode: Mode, held_modes: Modes, session: SessionId) -> bool {
         if self.are_none() {
             return false;

@@ -85,7 +85,9 @@ impl Binder<'_> {
             }
             Relation { values: Some(rows), .. } => self.values(relation, rows),
             Relation { function: Some(function), .. } => self.series(function),
-            Relation { cte: None, tablesample: None, .. } if let Some(columnar_table) = self.block.tables.get(&relation.oid) => {
+            Relation { cte: None, tablesample: None, .. }
+                if let Some(columnar_table) = self.block.tables.get(&relation.oid) =>
+            {
                 if relation.only || columnar_table.members.is_empty() {
                     self.table(columnar_table, &columnar_table.table)
                 } else {
@@ -121,8 +123,8 @@ impl Binder<'_> {
         all.ok_or_else(|| refused("a table without members"))
     }
 
-    /// Builds a scan of the table `stored`. `named` is the table in the FROM clause: `stored` itself, or an ancestor of
-    /// it by partitioning or inheritance. Returns the scan with the visible columns of `named`.
+    /// Builds a scan of the table `stored`. `named_table` is the table in the FROM clause: `stored` itself, or an
+    /// ancestor of it by partitioning or inheritance. Returns the scan with the visible columns of `named_table`.
     fn table(&mut self, stored: &ColumnarTable, named_table: &Table) -> SqlResult<BoundFromItem> {
         let names = Vec::from_iter(stored.table.columns.iter().map(|column| self.name(stem(&column.name))));
         let provider = RegionTable::new(Arc::clone(&stored.table), &names, stored.statistics.clone());

@@ -125,7 +125,10 @@ impl JoinGraph {
         let fits = |(left_key, right_key): &(&Expr, &Expr)| {
             reads_only(left_key, &[left.schema()]) && reads_only(right_key, &[right.schema()])
         };
-        [(one, other), (other, one)].into_iter().find(fits).map(|(left_key, right_key)| (left_key.clone(), right_key.clone()))
+        [(one, other), (other, one)]
+            .into_iter()
+            .find(fits)
+            .map(|(left_key, right_key)| (left_key.clone(), right_key.clone()))
     }
 
     fn keys(&self, left: &LogicalPlan, right: &LogicalPlan) -> Vec<(Expr, Expr)> {

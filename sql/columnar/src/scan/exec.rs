@@ -382,8 +382,9 @@ async fn cut_at_regions(client: &kv::Client, ranges: Vec<KeyRange>) -> Result<Ve
     Ok(pieces)
 }
 
-/// Divides `ranges` into `of` consecutive groups, and returns group number `at`, which one scan partition reads.
-/// Adjacent ranges are merged, because ending a range inside a cached column block forces a copy of that block's rows.
+/// Divides `ranges` into `partition_count` consecutive groups, and returns group number `at`, which one scan partition
+/// reads. Adjacent ranges are merged, because ending a range inside a cached column block forces a copy of that block's
+/// rows.
 fn own_share(ranges: &[KeyRange], at: usize, partition_count: usize) -> Vec<KeyRange> {
     let border = |at: usize| ranges.len() * at / partition_count;
     let touching = ranges[border(at)..border(at + 1)].chunk_by(|a, b| a.end == b.start);

@@ -262,8 +262,8 @@ impl<'a> GrantExecution<'a> {
         Ok(changed)
     }
 
-    /// Returns the role to record as grantor, and the subset of `wanted` that this role may grant. Warns if that subset
-    /// is empty, or if it is incomplete and the statement did not say ALL.
+    /// Returns the role to record as grantor, and the subset of `required_privileges` that this role may grant. Warns
+    /// if that subset is empty, or if it is incomplete and the statement did not say ALL.
     fn grantor(
         &mut self,
         acl: &Acl,

@@ -65,11 +65,14 @@ fn add(roles: &mut Roles, new: Membership) -> SqlResult<Option<SqlError>> {
     Ok(None)
 }
 
-/// Revokes a membership, or only its admin option if `gone.admin` is set.
+/// Revokes a membership, or only its admin option if `removed.admin` is set.
 fn remove(roles: &mut Roles, removed: Membership) -> Option<SqlError> {
     let Some(at) = position_of(roles, removed) else {
-        let message =
-            format!("role \"{}\" is not a member of role \"{}\"", roles.name_of(removed.member), roles.name_of(removed.role));
+        let message = format!(
+            "role \"{}\" is not a member of role \"{}\"",
+            roles.name_of(removed.member),
+            roles.name_of(removed.role)
+        );
         return Some(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
     };
     if removed.admin {

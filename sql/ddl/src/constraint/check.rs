@@ -13,7 +13,7 @@ use table::expression::Expression;
 
 use crate::PendingDdl;
 
-/// Builds the descriptor of a new CHECK constraint. `taken` are the names of the table's other constraints.
+/// Builds the descriptor of a new CHECK constraint. `taken_names` are the names of the table's other constraints.
 pub fn described(
     pending: &PendingDdl,
     table: &TableDescriptor,

@@ -121,7 +121,8 @@ fn check_columns(table: &TableDescriptor, create: &CreateIndex) -> SqlResult<()>
         let message = format!("cannot use more than {MAX_KEY_COLUMNS} columns in an index");
         return Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, message));
     }
-    let mut column_names = create.keys.iter().filter_map(|key| key.column()).chain(create.included.iter().map(String::as_str));
+    let mut column_names =
+        create.keys.iter().filter_map(|key| key.column()).chain(create.included.iter().map(String::as_str));
     match column_names.find(|name| table.place_of(name).is_err()) {
         None => Ok(()),
         Some("ctid" | "tableoid" | "xmin" | "xmax" | "cmin" | "cmax") => {
@@ -147,7 +148,8 @@ pub(crate) fn resolve(catalog: &CatalogSnapshot, table: &TableDescriptor, create
     }
     match create.predicate.as_deref().map(|text| Expression::described(text, table, catalog)).transpose()? {
         Some((column_type, _)) if column_type.pg_type != PgType::Bool => {
-            let message = format!("argument of WHERE must be type boolean, not type {}", column_type.pg_type.sql_name());
+            let message =
+                format!("argument of WHERE must be type boolean, not type {}", column_type.pg_type.sql_name());
             Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message))
         }
         _ => Ok(()),

@@ -33,8 +33,8 @@ fn parent_of<'a>(
     catalog.resolve(schema, &clause.parent.name).map(|table| &**table)
 }
 
-/// Builds the descriptor of a new foreign key of `child`. `taken` are the names of other constraints that are being
-/// added.
+/// Builds the descriptor of a new foreign key of `child`. `taken_names` are the names of other constraints that are
+/// being added.
 pub fn described(
     catalog: &CatalogSnapshot,
     child: &TableDescriptor,
@@ -355,8 +355,8 @@ async fn put(
     Ok(())
 }
 
-/// Removes the foreign keys with the ids `gone` from the table `child`. Also removes `child` from the `referrers` list
-/// of each table that it no longer references.
+/// Removes the foreign keys with the ids `removed_ids` from the table `child`. Also removes `child` from the
+/// `referrers` list of each table that it no longer references.
 pub fn remove(pending: &mut PendingDdl, child: u32, removed_ids: &[u32]) {
     let Some(table) = pending.catalog.by_id(child) else { return };
     let mut new = TableDescriptor { version: table.version + 1, ..(**table).clone() };

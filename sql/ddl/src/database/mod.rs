@@ -189,7 +189,8 @@ fn check_locale(all: &CatalogSnapshot, template: &Database, locale: &DatabaseLoc
         (None, None) => ("collation", &*locale.collate, &*inherited.collate),
         _ => ("locale provider", provider(locale), provider(&inherited)),
     };
-    let message = format!("new {setting_name} ({new}) is incompatible with the {setting_name} of the template database ({old})");
+    let message =
+        format!("new {setting_name} ({new}) is incompatible with the {setting_name} of the template database ({old})");
     Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
         .with_hint(format!("Use the same {setting_name} as in the template database, or use template0 as template.")))
 }

@@ -31,7 +31,9 @@ pub fn is_expression_index(create: &CreateIndex, table: &TableDescriptor) -> boo
         let column_type = table.position(name).map(|at| table.columns[at].column_type);
         let has_column_keys =
             create.unique || crate::table::hint::hash_shards(&create.parameters).is_ok_and(|(n, _)| n > 0);
-        column_type.is_none_or(|column_type| !column_type.is_opaque() || has_column_keys || pg::types::is_of_extension(column_type.pg_type.oid()))
+        column_type.is_none_or(|column_type| {
+            !column_type.is_opaque() || has_column_keys || pg::types::is_of_extension(column_type.pg_type.oid())
+        })
     };
     // The operator classes for patterns keep the order of bytes, which is not that of a collated column's keys.
     let is_reordered = |key: &pg::ddl::IndexKey| {

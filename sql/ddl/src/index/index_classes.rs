@@ -31,7 +31,11 @@ pub(crate) fn resolve(pending: &PendingDdl, table: &TableDescriptor, create: &Cr
                 .and_then(|text| Expression::described(&text, table, catalog).ok())
                 .map(|(column_type, _)| column_type),
         };
-        let Some(type_oid) = column_type.map(|column_type| column_type.pg_type.oid()).filter(|type_oid| *type_oid != pg::oid::RECORD) else { continue };
+        let Some(type_oid) =
+            column_type.map(|column_type| column_type.pg_type.oid()).filter(|type_oid| *type_oid != pg::oid::RECORD)
+        else {
+            continue;
+        };
         let found = catalog.class_of_key(&method, type_oid, key.class.as_ref())?;
         check_equality(create.unique, found, type_oid)?;
         store(key, found);
@@ -44,7 +48,7 @@ pub(crate) fn store(key: &mut IndexKey, found: KeyClass<'_>) {
     key.class = (!found.is_default || !key.class_parameters.is_empty()).then(|| found.stored_name());
 }
 
-/// Fails with 0A000 for a unique index whose class has another equality than the key's type `of`.
+/// Fails with 0A000 for a unique index whose class has another equality than the key's type `type_oid`.
 pub(crate) fn check_equality(is_unique: bool, found: KeyClass<'_>, type_oid: u32) -> SqlResult<()> {
     match is_unique && found.class.changes_equality(type_oid) {
         true => {

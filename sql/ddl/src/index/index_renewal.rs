@@ -58,7 +58,7 @@ pub(crate) async fn run(
         let mut dropped = Vec::new();
         for (partition, index_id) in index_tree(&before, root, above).into_iter().skip(1) {
             let is_orphan = before.partitioned(partition).is_some_and(|parent| dropped.contains(&parent.id));
-            if release(pending, partition, index_id, &**root, above, is_orphan)? {
+            if release(pending, partition, index_id, root, above, is_orphan)? {
                 dropped.push(partition);
             }
         }
@@ -97,9 +97,9 @@ fn options(table: &TableDescriptor, id: u32) -> Option<(Vec<[bool; 2]>, Vec<Stri
     Some((keys.map(|key| [key.descending, key.nulls_first]).collect(), parameters))
 }
 
-/// Takes from the index `own` of a partition its name and all that a copy of the index `above` of `root` would lack.
-/// Drops it if it is invalid, has other options or has lost its parent (`is_orphan`), unless a constraint needs it or
-/// one below it. Returns whether it was dropped.
+/// Takes from the index `index_id` of a partition its name and all that a copy of the index `above` of `root` would
+/// lack. Drops it if it is invalid, has other options or has lost its parent (`is_orphan`), unless a constraint needs
+/// it or one below it. Returns whether it was dropped.
 fn release(
     pending: &mut PendingDdl,
     partition: u32,

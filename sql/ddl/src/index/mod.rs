@@ -95,7 +95,7 @@ fn plain_column_name(key: &IndexKey) -> SqlResult<String> {
     key.column().map(str::to_owned).ok_or_else(|| SqlError::internal("a plain index has an expression"))
 }
 
-/// Returns the positions of the named key columns. `why` is inserted into the message of error 42703.
+/// Returns the positions of the named key columns. `reason` is inserted into the message of error 42703.
 fn positions(names: &[String], columns: &[ColumnDescriptor], reason: &str) -> SqlResult<Vec<usize>> {
     if names.len() > MAX_KEY_COLUMNS {
         let message = format!("cannot use more than {MAX_KEY_COLUMNS} columns in an index");
@@ -137,7 +137,7 @@ pub(crate) fn push_name_part(parts: &mut Vec<String>, column: &str) {
     parts.extend(free);
 }
 
-/// Builds the descriptor of the index behind a UNIQUE constraint. `taken` are the relation names that the same
+/// Builds the descriptor of the index behind a UNIQUE constraint. `taken_names` are the relation names that the same
 /// statement has already used.
 pub fn unique_index(
     catalog: &CatalogSnapshot,

@@ -163,7 +163,8 @@ fn check_remade(catalog: &CatalogSnapshot, ids: impl Iterator<Item = u32>) -> Sq
 
 /// Recreates the built-in schema `public` by removing the marker that it was dropped.
 fn restore_public(pending: &mut PendingDdl) {
-    let dropped_ids: Vec<u32> = pending.catalog.objects().filter(|object| object.is_gone()).map(|object| object.id).collect();
+    let dropped_ids: Vec<u32> =
+        pending.catalog.objects().filter(|object| object.is_gone()).map(|object| object.id).collect();
     dropped_ids.into_iter().for_each(|dropped_id| pending.drop_object(dropped_id));
 }
 

@@ -19,7 +19,8 @@ pub fn rename(pending: &mut PendingDdl, schema: &Object, new: &str) -> SqlResult
     let relation_names = (before.tables().map(|table| (&table.schema, &table.name)))
         .chain(before.sequences().map(|sequence| (&sequence.schema, &sequence.name)))
         .chain(before.objects().filter(|object| object.id != schema.id).map(|object| (&object.schema, &object.name)));
-    let members = BTreeSet::from_iter(relation_names.filter(|(schema, _)| *schema == old).map(|(_, name)| name.as_str()));
+    let members =
+        BTreeSet::from_iter(relation_names.filter(|(schema, _)| *schema == old).map(|(_, name)| name.as_str()));
     let text = |text: &String| Ok(qualifiers::with_renamed(text, old, new, &members)?);
     let name = |name: &String| if name == old { new.to_owned() } else { name.clone() };
 

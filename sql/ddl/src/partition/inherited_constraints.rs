@@ -98,7 +98,7 @@ pub fn check_declared(
 
 /// Checks that the parents of a new table do not conflict. Fails with 42710 if two have different CHECK constraints of
 /// the same name. Fails with 42611 if two give a column different defaults or generation expressions, unless the
-/// table's `own` definition of that column overrides them.
+/// table's `columns` definition of that column overrides them.
 pub fn check_between_parents(
     catalog: &CatalogSnapshot,
     parents: &[Table],

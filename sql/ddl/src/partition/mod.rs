@@ -49,7 +49,7 @@ fn notice(message: String) -> SqlError {
     SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)
 }
 
-/// Returns error 42P17: `what` is not partitioned.
+/// Returns error 42P17: `description` is not partitioned.
 fn not_partitioned(description: String) -> SqlError {
     SqlError::new(SqlState("42P17"), format!("{description} is not partitioned"))
 }
@@ -203,7 +203,7 @@ fn check_name(constraint: &Constraint) -> Option<&String> {
 }
 
 /// Adds a column, or merges it into the existing column of the same name. Fails with 42804 for a different type.
-/// `what` names the kind of column in errors.
+/// `description` names the kind of column in errors.
 fn merge_column(
     catalog: &CatalogSnapshot,
     columns: &mut Vec<ColumnDefinition>,
@@ -259,8 +259,8 @@ fn check_storage(column: &ColumnDefinition, new: &ColumnDefinition, description:
     Ok(())
 }
 
-/// Checks that two definitions of a column agree on whether it is generated. `known` is the inherited definition. `new`
-/// comes from the table itself if `is_own`, and otherwise from another parent.
+/// Checks that two definitions of a column agree on whether it is generated. `known_column` is the inherited
+/// definition. `new` comes from the table itself if `is_own`, and otherwise from another parent.
 fn check_generation(known_column: &ColumnDefinition, new: &ColumnDefinition, is_own: bool) -> SqlResult<()> {
     let value = |column: &ColumnDefinition| {
         column.value.as_ref().map(|value| match value {

@@ -293,7 +293,7 @@ fn resolve(catalog: &CatalogSnapshot, name: &RelationName) -> SqlResult<(Table, 
     found.ok_or_else(|| SqlError::new(SqlState("42P17"), format!("\"{}\" is not an index", name.name)))
 }
 
-/// Runs ALTER INDEX `above` ATTACH PARTITION `own`. Fails with 55000 if either has no room for the other, and with
+/// Runs ALTER INDEX `above` ATTACH PARTITION `name`. Fails with 55000 if either has no room for the other, and with
 /// 42P17 if their definitions differ.
 pub fn attach(pending: &mut PendingDdl, above: &RelationName, name: &RelationName) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);

@@ -76,7 +76,8 @@ pub async fn run(
 
 /// Fails with 42710 if a publication or an event trigger has this name.
 pub(crate) fn check_unused(catalog: &CatalogSnapshot, class: Class, name: &str) -> SqlResult<()> {
-    let duplicate_error = SqlError::new(SqlState::DUPLICATE_OBJECT, format!("{} \"{name}\" already exists", class.noun()));
+    let duplicate_error =
+        SqlError::new(SqlState::DUPLICATE_OBJECT, format!("{} \"{name}\" already exists", class.noun()));
     if catalog.unqualified(class, name).is_ok() { Err(duplicate_error) } else { Ok(()) }
 }
 

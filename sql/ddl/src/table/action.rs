@@ -25,7 +25,7 @@ fn skipped(error: SqlError, if_exists: bool) -> SqlResult<Option<SqlError>> {
     }
 }
 
-/// Returns error 55000: the column is not of the kind `what`.
+/// Returns error 55000: the column is not of the kind `description`.
 fn is_not(table: &Table, column: &str, description: &str) -> SqlError {
     let message = format!("column \"{column}\" of relation \"{}\" is not {description}", table.name);
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)

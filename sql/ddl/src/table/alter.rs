@@ -579,8 +579,8 @@ fn is_binary_coercible(from: ColumnType, to: ColumnType) -> bool {
     keeps_values(from, to) && !from.pg_type.is_integer() && from.is_opaque() == to.is_opaque()
 }
 
-/// After the columns of `parent` have moved, updates their positions in the foreign keys that reference it. `kept[i]`
-/// is the old position of the column that is now at position `i`.
+/// After the columns of `parent` have moved, updates their positions in the foreign keys that reference it.
+/// `kept_positions[i]` is the old position of the column that is now at position `i`.
 pub(crate) fn moved_columns(pending: &mut PendingDdl, parent: &Table, kept_positions: &[usize]) {
     for child in parent.family.referrers.iter().filter(|child| **child != parent.id) {
         let Some(table) = pending.catalog.by_id(*child) else { continue };
@@ -662,8 +662,10 @@ pub fn move_table(pending: &mut PendingDdl, table: &Table, schema: &str) -> SqlR
     if schema == table.schema {
         return Ok(());
     }
-    let sequences =
-        pending.catalog.sequences().filter(|sequence| sequence.owner.is_some_and(|sequence_owner| sequence_owner.table == table.id));
+    let sequences = pending
+        .catalog
+        .sequences()
+        .filter(|sequence| sequence.owner.is_some_and(|sequence_owner| sequence_owner.table == table.id));
     let sequences: Vec<_> = sequences.cloned().collect();
     let indexes =
         table.indexes.iter().map(|index| &index.name).chain(table.expression_indexes.iter().map(|index| &index.name));

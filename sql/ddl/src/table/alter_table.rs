@@ -336,7 +336,7 @@ async fn change_with_children(
         let (now, heir) = (pending.catalog.by_id(table.id).cloned(), pending.catalog.by_id(heir).cloned());
         let (Some(now), Some(heir)) = (now, heir) else { continue };
         crate::partition::inherited_constraints::check_added(&pending.catalog, &heir, table, &now)?;
-        notices.extend(inheritance::merge(pending, &*before, &members[..], action, &heir));
+        notices.extend(inheritance::merge(pending, &before, &members, action, &heir));
         if let Some(action) = inheritance::followed(&pending.catalog, action, table, &now, &heir)? {
             notices.extend(Box::pin(altering.change(pending, &heir, &action)).await?);
         }

@@ -62,7 +62,8 @@ pub fn set(
     Ok(())
 }
 
-/// Fails with 42P21 unless two definitions of a column of type `of` mean the same collation. `what` names the column.
+/// Fails with 42P21 unless two definitions of a column of type `column_type` mean the same collation. `description`
+/// names the column.
 pub fn check_same(
     catalog: &CatalogSnapshot,
     column_type: ColumnType,

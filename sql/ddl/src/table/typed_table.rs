@@ -65,7 +65,7 @@ pub(crate) fn with_columns<'a>(create: &'a CreateTable, catalog: &CatalogSnapsho
     Ok(Cow::Owned(CreateTable { columns: attributes.into_iter().map(column).collect(), ..create.clone() }))
 }
 
-/// Records that the table is of the type `of`, or of none. Fails like [`set_type`].
+/// Records that the table is of the type `composite_name`, or of none. Fails like [`set_type`].
 pub(crate) fn annotate(
     table: &mut TableDescriptor,
     composite_name: Option<&RelationName>,
@@ -95,7 +95,11 @@ fn check_columns(table: &TableDescriptor, attributes: &[(String, u32, i32)]) -> 
 
 /// Runs ALTER TABLE … OF, or NOT OF. Fails with 42809 for a child table or a type that is not composite, and with 42804
 /// if the columns differ from the attributes.
-pub(crate) fn set_type(pending: &mut PendingDdl, table: &Table, composite_name: Option<&RelationName>) -> SqlResult<()> {
+pub(crate) fn set_type(
+    pending: &mut PendingDdl,
+    table: &Table,
+    composite_name: Option<&RelationName>,
+) -> SqlResult<()> {
     match composite_name {
         None if table.family.of_type().is_none() => {
             return wrong_kind(format!("\"{}\" is not a typed table", table.name));

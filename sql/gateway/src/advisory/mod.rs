@@ -180,7 +180,7 @@ impl SessionAdvisoryLocks {
         self.paired_txns.transaction.set(proto::Timestamp::ZERO);
     }
 
-    /// Takes a lock. Returns `false` if another session holds it and `ask.wait` is false. Fails with 40P01 or 55P03
+    /// Takes a lock. Returns `false` if another session holds it and `request.wait` is false. Fails with 40P01 or 55P03
     /// like a row lock.
     pub async fn take(self: &Arc<Self>, request: AdvisoryRequest) -> SqlResult<bool> {
         let AdvisoryRequest { name, shared, scope, wait, .. } = request;
@@ -299,7 +299,7 @@ impl SessionAdvisoryLocks {
     }
 
     /// Adds this session to the lock's stored list of holders, after waiting until no live holder conflicts with it.
-    /// Returns `false` if it would have to wait and `ask.wait` is false.
+    /// Returns `false` if it would have to wait and `request.wait` is false.
     async fn enter(&self, request: &AdvisoryRequest) -> SqlResult<bool> {
         let (me, key) = (self.own_holder(request.shared), request.name.holders(self.namespace));
         let until = self.state.lock().timeout.map(|limit| self.config.clock.now() + limit);

@@ -40,7 +40,7 @@ enum Items {
     },
 }
 
-/// Appends the JSON form of a value of the type `of` to `text`. With `is_key`, that is a string.
+/// Appends the JSON form of a value of the type `type_oid` to `text`. With `is_key`, that is a string.
 pub(super) fn append_json(
     type_oid: u32,
     value: &Value,

@@ -8,8 +8,8 @@ use rupg_types::{Array, Value};
 use super::collection::append_json;
 use crate::{Runtime, SessionSnapshot, compat::any_array, extensions::base_type::runtime::with_json_casts};
 
-/// Returns the `anyarray` with these values of the type `of`, or NULL if there are none. Arrays, and the values of a
-/// user's type, are listed by their texts and their JSON forms under the settings `session_snapshot`.
+/// Returns the `anyarray` with these values of the type `type_oid`, or NULL if there are none. Arrays, and the values
+/// of a user's type, are listed by their texts and their JSON forms under the settings `session_snapshot`.
 pub fn value_list(type_oid: u32, values: Vec<Value>, session_snapshot: &SessionSnapshot) -> Result<Value> {
     if values.is_empty() {
         return Ok(Value::Null);

@@ -28,7 +28,9 @@ impl AnalyzerCatalog {
             };
             let clause = clauses.iter().find(|clause| clause.position == at);
             let explicit_collation = clause.map(|clause| self.find_collation(&clause.name, &[])).transpose()?;
-            if let Some(collation) = explicit_collation.or(derived).filter(|collation| collation.oid != column.collation) {
+            if let Some(collation) =
+                explicit_collation.or(derived).filter(|collation| collation.oid != column.collation)
+            {
                 self.catalog_mut().set_index_column(index, at, *class, collation.oid, column)?;
             }
         }

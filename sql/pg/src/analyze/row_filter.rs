@@ -31,7 +31,8 @@ impl AnalyzerCatalog {
     pub fn check_row_filter(&self, table: u32, filter: &RowFilter, session_snapshot: &SessionSnapshot) -> Result<()> {
         let missing_error = || Error::internal(format!("table {table} has gone"));
         let (schema, name) = self.relation(oid_of(table)).ok_or_else(missing_error)?;
-        let mut select = parse(&format!("SELECT FROM ONLY {}", qualified(schema, name)))?.pop().ok_or_else(missing_error)?.node;
+        let mut select =
+            parse(&format!("SELECT FROM ONLY {}", qualified(schema, name)))?.pop().ok_or_else(missing_error)?.node;
         let mut condition = filter.node.clone();
         each_node(&mut condition, &mut |node| {
             while let Node::CollateClause(clause) = node

@@ -297,7 +297,7 @@ impl PolicyRewriter<'_> {
     }
 
     /// Returns the policy conditions that the rows of `table` must satisfy, for each role in `readers` and each command
-    /// in `wanted`.
+    /// in `required`.
     ///
     /// Permissive policies are joined by OR, and each restrictive policy is a separate condition. Column references in
     /// the conditions use range table index 0 for `table`.
@@ -336,8 +336,9 @@ impl PolicyRewriter<'_> {
     fn condition(&mut self, id: u32, table: u32, through: Option<u32>) -> Result<Expr> {
         let missing_error = || Error::internal(format!("the condition {id} of a policy is missing"));
         let view = self.names.catalog().relation(oid_of_relation(id)).ok_or_else(missing_error)?;
-        let parsed =
-            parse(&format!("TABLE {}", qualified(INFORMATION_SCHEMA_NAME, &view.name)))?.pop().ok_or_else(missing_error)?;
+        let parsed = parse(&format!("TABLE {}", qualified(INFORMATION_SCHEMA_NAME, &view.name)))?
+            .pop()
+            .ok_or_else(missing_error)?;
         let query = rupg_analyze::analyze(&parsed.node, self.runtime, &Params::default())?;
         let mut query = crate::compat::wait_policy::restore(query, &parsed.node, self.names.catalog())?;
         let definition = query.relations.pop().and_then(|view| view.subquery).ok_or_else(missing_error)?;

@@ -195,7 +195,8 @@ impl AnalyzerCatalog {
         self.domain_collation(domain_row.map_or(domain, |domain_row| domain_row.base))
     }
 
-    /// Returns the collation of the column of type `of` at the 0-based position `at` of a table or composite type.
+    /// Returns the collation of the column of type `type_oid` at the 0-based position `at` of a table or composite
+    /// type.
     pub(crate) fn column_collation(&self, (relation, at): (u32, usize), type_oid: u32) -> Option<Collation> {
         let of_type = self.type_collation(type_oid)?;
         let declared = || {

@@ -10,7 +10,8 @@ use crate::{
 };
 
 /// Converts a catalog's user-defined types, functions and operators to the rupg library's `SessionType` entries. SQL
-/// and C functions are presented as PL/pgSQL, so that rupg calls back into FlareDB to run them, unless `shown` is set.
+/// and C functions are presented as PL/pgSQL, so that rupg calls back into FlareDB to run them, unless `is_shown` is
+/// set.
 pub(crate) fn of(names: &crate::AnalyzerCatalog, is_shown: bool) -> Vec<SessionType> {
     let catalog: &Catalog = names.catalog();
     let user = |oid: u32| oid >= FIRST_NORMAL_OID;

@@ -113,7 +113,7 @@ impl TypeSet {
         self.database
     }
 
-    /// Returns true if this set contains any version of the type `known`. Only the oids are compared.
+    /// Returns true if this set contains any version of the type `session_type`. Only the oids are compared.
     fn contains(&self, session_type: &SessionType) -> bool {
         identity(session_type).is_some_and(|(oid, _)| self.oids.contains(&oid))
     }
@@ -233,8 +233,8 @@ pub fn row_type_of(relation: u32, name: &str) -> Option<u32> {
     builtin::type_by_oid(oid).filter(|row| row.relid == relation).map(|row| row.oid)
 }
 
-/// Registers with the rupg library, on this thread, the user-defined types that a value of type `of` may contain. If a
-/// statement is running, its types and functions stay registered.
+/// Registers with the rupg library, on this thread, the user-defined types that a value of type `type_oid` may contain.
+/// If a statement is running, its types and functions stay registered.
 pub(crate) fn use_learned_for(type_oid: u32) {
     use rupg_types::oid::{RECORD, RECORD_ARRAY, REGTYPE, REGTYPE_ARRAY};
     if type_oid < rupg_catalog::FIRST_NORMAL_OID && !matches!(type_oid, RECORD | RECORD_ARRAY | REGTYPE | REGTYPE_ARRAY)

@@ -74,8 +74,9 @@ fn view(relation: &SystemRelation) -> Option<View> {
     each_node(&mut node, &mut |node| match node {
         Node::RangeVar(range) => {
             let position_in = |schema| relations::place(schema, range.relname.as_deref().unwrap_or_default());
-            let library_query =
-                position_in(INFORMATION_SCHEMA_NAME).filter(|_| is_standard).or_else(|| position_in(relations::PG_CATALOG));
+            let library_query = position_in(INFORMATION_SCHEMA_NAME)
+                .filter(|_| is_standard)
+                .or_else(|| position_in(relations::PG_CATALOG));
             // The view's query is from a later PostgreSQL version. It cannot be used as is if it reads a relation that
             // version 15 lacks.
             is_apart |= library_query.is_none();
@@ -91,13 +92,22 @@ fn view(relation: &SystemRelation) -> Option<View> {
     names.dedup();
     let (name, output_columns) = (relation.name, columns(&node));
     let column_names = relation.columns.iter().map(|(column, _)| *column);
-    if output_columns.as_ref().is_some_and(|output_columns| output_columns.iter().map(String::as_str).eq(column_names.clone())) {
+    if output_columns
+        .as_ref()
+        .is_some_and(|output_columns| output_columns.iter().map(String::as_str).eq(column_names.clone()))
+    {
         return Some(View { text: format!("CREATE VIEW {name} AS {query}"), names });
     }
     // The view's query comes from a later PostgreSQL version, so wrap it in a SELECT of only the columns of version 15.
     let column = |column: &str| match (name, column) == GONE {
         true => Some(format!("NULL::varchar AS {column}")),
-        false if output_columns.as_ref().is_some_and(|output_columns| !output_columns.iter().any(|candidate| candidate == column)) => None,
+        false
+            if output_columns
+                .as_ref()
+                .is_some_and(|output_columns| !output_columns.iter().any(|candidate| candidate == column)) =>
+        {
+            None
+        }
         false => Some(format!("\"{column}\"")),
     };
     let columns = column_names.map(column).collect::<Option<Vec<String>>>()?.join(", ");

@@ -47,7 +47,9 @@ impl Collator {
     /// Puts the sort key in hexadecimal digits and a blank before each text within a value. The results keep their
     /// type, and their bytes have the order of the collation. [`Collator::unprefixed`] restores the value.
     pub(crate) fn prefixed(self, value: &Value, form: TextForm) -> Value {
-        self.changed(value, form, &|collator, text, form| Value::Text(collator.with_prefix(text, form)), |type_oid| type_oid)
+        self.changed(value, form, &|collator, text, form| Value::Text(collator.with_prefix(text, form)), |type_oid| {
+            type_oid
+        })
     }
 
     /// Undoes [`Collator::prefixed`].
@@ -162,7 +164,7 @@ fn follows_database(type_oid: u32) -> bool {
     matches!(scalar, oid::TEXT | oid::VARCHAR | oid::BPCHAR | oid::JSONB) || is_row(scalar)
 }
 
-/// Returns the type of the results of [`Collator::keyed`] for values of the type `of`.
+/// Returns the type of the results of [`Collator::keyed`] for values of the type `type_oid`.
 pub(crate) fn key_type(type_oid: u32) -> u32 {
     let scalar = scalar_type(type_oid);
     match (scalar != types::base(type_oid), is_row(scalar)) {

@@ -29,7 +29,7 @@ pub(crate) fn refusal(error: &Error) -> Option<Error> {
     (error.message() == "argument declared anyarray is not an array but type anyarray").then(|| not_yet(UNSUPPORTED))
 }
 
-/// Returns the `anyarray` that holds an `array` of the type `of`.
+/// Returns the `anyarray` that holds an `array` of the type `type_oid`.
 pub(crate) fn wrap(type_oid: u32, array: Value) -> Value {
     Value::Record(Box::new(Record::new(vec![type_oid], vec![array])))
 }
@@ -39,11 +39,13 @@ pub(crate) fn wrap_forms(texts: Value, documents: Value) -> Value {
     Value::Record(Box::new(Record::new(vec![oid::TEXT_ARRAY, oid::JSON_ARRAY], vec![texts, documents])))
 }
 
-/// Returns whether a value of the type `of` is or contains a result of [`wrap_forms`].
+/// Returns whether a value of the type `type_oid` is or contains a result of [`wrap_forms`].
 fn has_forms(type_oid: u32, value: &Value) -> bool {
     match value {
         Value::Record(row) if type_oid == oid::ANYARRAY => row.values.len() > 1,
-        Value::Record(row) => row.types.iter().zip(&row.values).any(|(field_type, field)| has_forms(*field_type, field)),
+        Value::Record(row) => {
+            row.types.iter().zip(&row.values).any(|(field_type, field)| has_forms(*field_type, field))
+        }
         Value::Array(array) => {
             let mut rows = array.values.iter().flatten().take_while(|item| matches!(item, Value::Record(_)));
             rows.any(|row| has_forms(oid::RECORD, row))
@@ -58,7 +60,9 @@ fn drop_texts(type_oid: u32, value: &mut Value) {
             row.types.remove(0);
             row.values.remove(0);
         }
-        Value::Record(row) => row.types.iter().zip(&mut row.values).for_each(|(field_type, field)| drop_texts(*field_type, field)),
+        Value::Record(row) => {
+            row.types.iter().zip(&mut row.values).for_each(|(field_type, field)| drop_texts(*field_type, field))
+        }
         Value::Array(array) => array.values.iter_mut().flatten().for_each(|item| drop_texts(oid::RECORD, item)),
         _ => {}
     }

@@ -30,8 +30,11 @@ pub(crate) fn arguments(
     }
     // FlareDB may have appended an extra argument that carries the collation, so split it off.
     let (actual_types, added) = actual_types.split_at(function.argtypes.len().min(actual_types.len()));
-    let actual_types =
-        Vec::from_iter(actual_types.iter().map(|argument_type| if types::is_polymorphic(*argument_type) { oid::UNKNOWN } else { *argument_type }));
+    let actual_types = Vec::from_iter(
+        actual_types
+            .iter()
+            .map(|argument_type| if types::is_polymorphic(*argument_type) { oid::UNKNOWN } else { *argument_type }),
+    );
     let mut resolved = function.argtypes.clone();
     resolve_polymorphic(&actual_types, &mut resolved, oid::VOID)?;
     let mut values = values.to_vec();
@@ -51,7 +54,8 @@ pub(crate) fn arguments(
 /// arguments of the types `inputs`.
 pub(crate) fn parameters(function: &Function, inputs: &[u32]) -> Result<Vec<u32>> {
     let inputs = inputs.get(..function.argtypes.len()).unwrap_or(inputs);
-    let resolved = |(argument_type, mode): (&u32, &u8)| match types::is_polymorphic(*argument_type) && is_output(*mode) {
+    let resolved = |(argument_type, mode): (&u32, &u8)| match types::is_polymorphic(*argument_type) && is_output(*mode)
+    {
         true => resolve_polymorphic(inputs, &mut function.argtypes.clone(), *argument_type),
         false => Ok(*argument_type),
     };

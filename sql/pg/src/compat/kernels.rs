@@ -123,7 +123,8 @@ fn text_to_regclass<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Res
 fn type_names<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [Value::Array(types)] = arguments else { return original(OID, call, arguments) };
     let name = |type_value: &Option<Value>| {
-        let row_type = type_value.as_ref().and_then(|type_value| regclass::row_type_name(type_value.as_oid()?, call.session));
+        let row_type =
+            type_value.as_ref().and_then(|type_value| regclass::row_type_name(type_value.as_oid()?, call.session));
         let alone = [Value::Array(Box::new(Array::vector(vec![type_value.clone()])))];
         row_type.map_or_else(|| Ok(original(OID, call, &alone)?.as_str().unwrap_or_default().to_owned()), Ok)
     };

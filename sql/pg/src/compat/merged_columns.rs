@@ -51,7 +51,7 @@ fn has_computed_column(item: &FromItem) -> bool {
 }
 
 /// Makes the names of the USING columns in the join `item` unique, by adding a numeric suffix to each name that is
-/// already in `taken`. `outer` maps old to new names for the enclosing joins.
+/// already in `taken_names`. `outer` maps old to new names for the enclosing joins.
 fn number(item: &mut FromItem, mut outer: BTreeMap<String, String>, taken_names: &mut BTreeSet<String>) {
     let FromItem::Join(join) = item else { return };
     if join.alias.is_some() {

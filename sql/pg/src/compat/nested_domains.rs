@@ -40,8 +40,8 @@ fn has_constrained_part(type_oid: u32, catalog: &Catalog) -> bool {
             .any(|part| has_constraints(part, catalog) || has_constrained_part(part, catalog))
 }
 
-/// Checks a value of type `of` and all its fields, elements and bounds against their domains' constraints. Returns the
-/// error (23502 or 23514) for the first violation.
+/// Checks a value of type `type_oid` and all its fields, elements and bounds against their domains' constraints.
+/// Returns the error (23502 or 23514) for the first violation.
 pub(crate) fn violation(type_oid: u32, value: &Value, session: &dyn Session) -> Result<Option<Error>> {
     if type_oid < FIRST_NORMAL_OID {
         return rupg_exec::input_failure(type_oid, value, session);

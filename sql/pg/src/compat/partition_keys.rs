@@ -54,9 +54,11 @@ fn hashed_type(type_oid: u32, value: &mut Value) -> u32 {
         Value::Array(array) => {
             array.values.iter_mut().flatten().for_each(|item| _ = hashed_type(element(base_oid), item))
         }
-        Value::Record(row) => {
-            row.types.iter_mut().zip(&mut row.values).for_each(|(field_type, field)| *field_type = hashed_type(*field_type, field))
-        }
+        Value::Record(row) => row
+            .types
+            .iter_mut()
+            .zip(&mut row.values)
+            .for_each(|(field_type, field)| *field_type = hashed_type(*field_type, field)),
         _ => {}
     }
     base_oid

@@ -111,7 +111,9 @@ fn altered(node: &Node) -> Option<ObjectReference> {
         Node::AlterOwnerStmt(alter) => reference(alter.objectType, &alter.object),
         Node::CommentStmt(comment) => reference(comment.objtype, &comment.object),
         Node::AlterFunctionStmt(alter) => reference(alter.objtype, &alter.func.clone().map(Node::ObjectWithArgs)),
-        Node::AlterOperatorStmt(alter) => reference(O::OBJECT_OPERATOR, &alter.opername.clone().map(Node::ObjectWithArgs)),
+        Node::AlterOperatorStmt(alter) => {
+            reference(O::OBJECT_OPERATOR, &alter.opername.clone().map(Node::ObjectWithArgs))
+        }
         Node::AlterEnumStmt(alter) => listed(O::OBJECT_TYPE, &alter.typeName),
         Node::AlterDomainStmt(alter) => listed(O::OBJECT_DOMAIN, &alter.typeName),
         Node::AlterCollationStmt(alter) => listed(O::OBJECT_COLLATION, &alter.collname),

@@ -95,7 +95,9 @@ impl DropOfNothing {
                 let names = drop.objects.iter().flatten();
                 (names.filter_map(|name| ObjectReference::of(drop.removeType, name)).collect(), drop.missing_ok)
             }
-            Node::DropTableSpaceStmt(drop) => (vec![reference("tablespace", text(&drop.tablespacename))], drop.missing_ok),
+            Node::DropTableSpaceStmt(drop) => {
+                (vec![reference("tablespace", text(&drop.tablespacename))], drop.missing_ok)
+            }
             Node::DropUserMappingStmt(drop) => {
                 let role = match drop.user.as_deref().map(role_name) {
                     Some(RoleName::Named(role)) if role != "public" => Some(reference("role", role)),

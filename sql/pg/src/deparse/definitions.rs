@@ -111,8 +111,8 @@ pub struct AlteredNames {
 }
 
 impl AnalyzerCatalog {
-    /// Runs `what`, such as `pg_get_viewdef`, for the object with this oid. Returns `None` if there is no such object.
-    /// Names in the search path `schemas` are left unqualified, and `pretty` selects the pretty-printed form.
+    /// Runs `function`, such as `pg_get_viewdef`, for the object with this oid. Returns `None` if there is no such
+    /// object. Names in the search path `schemas` are left unqualified, and `pretty` selects the pretty-printed form.
     pub fn shown(
         &self,
         function: DefinitionFunction,
@@ -392,7 +392,10 @@ impl AnalyzerCatalog {
                 view_query(&Runtime::naming(&session_snapshot, self), oids::oid_of_relation(id))
         {
             crate::extensions::base_type::retype(&mut query, self.catalog(), None);
-            columns.iter_mut().zip(&query.targets).for_each(|((_, column_type, _), target)| *column_type = target.expr.ty);
+            columns
+                .iter_mut()
+                .zip(&query.targets)
+                .for_each(|((_, column_type, _), target)| *column_type = target.expr.ty);
         }
         columns
     }

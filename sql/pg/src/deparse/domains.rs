@@ -66,7 +66,7 @@ fn check_condition(text: &str) -> String {
     text[tokens.span(start..tokens.until(start + 1, &[]) + 1)].to_owned()
 }
 
-/// Returns the name of a domain's new constraint: `given`, or else one that is not among `known`.
+/// Returns the name of a domain's new constraint: `explicit_name`, or else one that is not among `known_names`.
 fn new_constraint_name(domain: &str, explicit_name: Option<&String>, known_names: &[String]) -> String {
     let numbered = (1..=known_names.len()).map(|number| format!("{domain}_check{number}"));
     let mut generated = std::iter::once(format!("{domain}_check")).chain(numbered);

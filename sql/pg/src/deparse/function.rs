@@ -143,7 +143,12 @@ impl AnalyzerCatalog {
         // The rupg library cannot print every body by itself, and then supplies only the text around it.
         let deparsed = self.shown_with(definition_function, function.oid, false, session_snapshot).or_else(|_| {
             let frame = format!("{} RETURN NULL", source(tokens, 0..tokens.until(0, &["return"])));
-            self.with_definition(function, &frame)?.shown_with(definition_function, function.oid, false, session_snapshot)
+            self.with_definition(function, &frame)?.shown_with(
+                definition_function,
+                function.oid,
+                false,
+                session_snapshot,
+            )
         })?;
         let runtime = Runtime::naming(session_snapshot, self);
         let (Some(deparsed), Some(SqlBody::Return(value))) =

@@ -33,7 +33,8 @@ const UNORDERED_TYPES: [u32; 14] = [
 pub fn incomparable_field(value: &Value) -> Option<(u32, Value)> {
     let Value::Record(row) = value else { return None };
     row.types.iter().zip(&row.values).enumerate().find_map(|(at, (field_type, field))| {
-        let (field_type, start) = if is_unordered(*field_type) { (*field_type, Value::Null) } else { incomparable_field(field)? };
+        let (field_type, start) =
+            if is_unordered(*field_type) { (*field_type, Value::Null) } else { incomparable_field(field)? };
         let values = row.values[..at].iter().cloned().chain([start]).collect();
         Some((field_type, super::record_of(row.types[..=at].to_vec(), values)))
     })
@@ -80,7 +81,9 @@ impl RowShapes {
                     Some(_) => {}
                     None => self.0.push((place, row.types.clone())),
                 }
-                let mut fields = (1..).zip(row.types.iter().zip(&row.values)).filter(|(_, (field_type, _))| is_anonymous(**field_type));
+                let mut fields = (1..)
+                    .zip(row.types.iter().zip(&row.values))
+                    .filter(|(_, (field_type, _))| is_anonymous(**field_type));
                 fields.all(|(at, (_, field))| {
                     self.agrees(place.wrapping_add(1).wrapping_mul(PLACES).wrapping_add(at), field)
                 })

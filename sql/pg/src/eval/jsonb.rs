@@ -15,7 +15,9 @@ pub(super) const TO_JSONB: u32 = 3787;
 
 /// A faster implementation of `to_jsonb`. The rupg library's version builds a `json` text and parses it again.
 pub(super) fn to_jsonb(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let ([argument_type], [value]) = (call.args, arguments) else { return Err(malformed("to_jsonb without its argument")) };
+    let ([argument_type], [value]) = (call.args, arguments) else {
+        return Err(malformed("to_jsonb without its argument"));
+    };
     let mut text = String::new();
     write_value(*argument_type, value, call.session, &mut text).map(|()| Value::Text(text))
 }

@@ -112,7 +112,9 @@ pub fn has_prefix_order(type_oid: u32, runtime: &Runtime<'_>) -> bool {
     if row.kind == b'c' {
         let fields = rupg_analyze::row_type_fields(runtime, base_oid);
         // A dropped attribute has the type 0.
-        return fields.is_some_and(|all| all.iter().all(|(_, field_type, _)| *field_type == 0 || has_prefix_order(*field_type, runtime)));
+        return fields.is_some_and(|all| {
+            all.iter().all(|(_, field_type, _)| *field_type == 0 || has_prefix_order(*field_type, runtime))
+        });
     }
     let inner = builtin::range_subtype(base_oid).or_else(|| builtin::multirange_range(base_oid)).unwrap_or(row.elem);
     inner == 0 || has_prefix_order(inner, runtime)
@@ -378,10 +380,14 @@ mod tests {
             (oid::JSONB, "{\"a\": true}", "050a01016100000301"),
         ];
         for (type_oid, text, expected) in examples {
-            let key = stored_sort_key(type_oid, &crate::io::input(type_oid, -1, text, &crate::SessionSnapshot::default()).unwrap())
-                .unwrap();
+            let key = stored_sort_key(
+                type_oid,
+                &crate::io::input(type_oid, -1, text, &crate::SessionSnapshot::default()).unwrap(),
+            )
+            .unwrap();
             assert!(has_stored_sort_key(type_oid));
-            let binary = io::send(type_oid, &io::input(type_oid, -1, text, &SessionSnapshot::default()).unwrap()).unwrap();
+            let binary =
+                io::send(type_oid, &io::input(type_oid, -1, text, &SessionSnapshot::default()).unwrap()).unwrap();
             assert_eq!(key_prefix(type_oid, &binary), key, "{text}");
             assert_eq!(String::from_iter(key.iter().map(|byte| format!("{byte:02x}"))), expected, "{text}");
         }

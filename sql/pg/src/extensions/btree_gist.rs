@@ -19,7 +19,9 @@ pub(super) const EXTENSION: Extension = Extension {
 
 /// Implements `<->`: returns the greater value minus the smaller one.
 fn distance(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let ([left, right], [argument_type, _]) = (arguments, call.args) else { return Err(invalid("a distance needs two values")) };
+    let ([left, right], [argument_type, _]) = (arguments, call.args) else {
+        return Err(invalid("a distance needs two values"));
+    };
     if let (Value::Oid(left), Value::Oid(right)) = (left, right) {
         return Ok(Value::Oid(left.abs_diff(*right)));
     }

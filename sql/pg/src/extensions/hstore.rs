@@ -316,7 +316,8 @@ fn json(arguments: &[Value], result_type: u32, loose: bool) -> Result<Value> {
 /// Returns the first argument as a row, with the name and type modifier of each field. NULL yields a row of NULLs.
 /// Fails with 42804 for a non-row.
 fn row(call: &Call<'_>, arguments: &[Value]) -> Result<(Record, Vec<(String, i32)>)> {
-    let type_row = call.args.first().and_then(|argument_type| builtin::type_by_oid(rupg_func::base_type(*argument_type)));
+    let type_row =
+        call.args.first().and_then(|argument_type| builtin::type_by_oid(rupg_func::base_type(*argument_type)));
     let relation = type_row.and_then(|type_row| call.session.catalog()?.relation(type_row.relid));
     let columns: Vec<_> =
         relation.iter().flat_map(|relation| &relation.columns).filter(|column| !column.dropped).collect();
@@ -337,7 +338,8 @@ fn from_record(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let ((record, fields), mut pairs) = (row(call, arguments)?, Pairs::default());
     for ((field_type, value), (name, _)) in record.types.iter().zip(&record.values).zip(fields) {
         let (mut out, value) = (Vec::new(), object_names::printable(*field_type, value, call.session));
-        let output = (!value.is_null()).then(|| rupg_func::output(*field_type, &value, call.session, &mut out)).transpose()?;
+        let output =
+            (!value.is_null()).then(|| rupg_func::output(*field_type, &value, call.session, &mut out)).transpose()?;
         pairs.add(name, output.map(|()| String::from_utf8_lossy(&out).into_owned()));
     }
     Ok(pairs.value())

@@ -357,8 +357,11 @@ fn computed(symbol: &str, call: &Call<'_>, arguments: &[Value]) -> Result<Value>
         return body(call, arguments);
     }
     let distance = distance(symbol).ok_or_else(|| not_yet(&format!("the function {symbol}")))?;
-    let sent =
-        call.args.iter().zip(arguments).map(|(argument_type, value)| Ok(base_type::forms::sendable(*argument_type, value)?.into_owned()));
+    let sent = call
+        .args
+        .iter()
+        .zip(arguments)
+        .map(|(argument_type, value)| Ok(base_type::forms::sendable(*argument_type, value)?.into_owned()));
     let sent = sent.collect::<Result<Vec<_>>>()?;
     distance(bytes(&sent, 0), bytes(&sent, 1)).map(Value::Float8)
 }

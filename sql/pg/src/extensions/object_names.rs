@@ -18,12 +18,13 @@ use crate::relations::regclass;
 const ALIASES: [u32; 3] = [oid::REGCLASS, oid::REGOPERATOR, oid::REGOPER];
 const ALIAS_ARRAYS: [u32; 3] = [oid::REGCLASS_ARRAY, oid::REGOPERATOR_ARRAY, oid::REGOPER_ARRAY];
 
-/// Returns `of` if it is one of the three types, or its base type if it is a domain over one.
+/// Returns `type_oid` if it is one of the three types, or its base type if it is a domain over one.
 pub(crate) fn alias_type(type_oid: u32) -> Option<u32> {
-    Some(if type_oid < FIRST_NORMAL_OID { type_oid } else { base_type(type_oid) }).filter(|inner_type| ALIASES.contains(inner_type))
+    Some(if type_oid < FIRST_NORMAL_OID { type_oid } else { base_type(type_oid) })
+        .filter(|inner_type| ALIASES.contains(inner_type))
 }
 
-/// Returns whether a value of the type `of` is of one of the three types, or has one as an element or a field.
+/// Returns whether a value of the type `type_oid` is of one of the three types, or has one as an element or a field.
 pub(crate) fn occur_in_type(type_oid: u32, catalog: Option<&Catalog>) -> bool {
     if type_oid < FIRST_NORMAL_OID {
         return ALIASES.contains(&type_oid) || ALIAS_ARRAYS.contains(&type_oid);
@@ -53,7 +54,7 @@ pub(crate) fn occur_in(type_oid: u32, value: &Value) -> bool {
     }
 }
 
-/// Corrects `parsed`, the rupg library's result for the input `text`, if `of` is one of the three types.
+/// Corrects `parsed`, the rupg library's result for the input `text`, if `type_oid` is one of the three types.
 pub(crate) fn input(type_oid: u32, text: &str, parsed: Result<Value>, session: &dyn Session) -> Result<Value> {
     match alias_type(type_oid) {
         Some(oid::REGCLASS) => regclass::input(text, parsed, session),
@@ -63,7 +64,7 @@ pub(crate) fn input(type_oid: u32, text: &str, parsed: Result<Value>, session: &
 }
 
 /// Returns `value` with a name in place of each oid that the rupg library would show wrongly. The result is good only
-/// for formatting as the type `of`.
+/// for formatting as the type `type_oid`.
 #[inline]
 pub(crate) fn printable<'v>(type_oid: u32, value: &'v Value, session: &dyn Session) -> Cow<'v, Value> {
     if !occur_in(type_oid, value) {
@@ -98,7 +99,10 @@ fn substitute(type_oid: u32, value: &mut Value, session: &dyn Session) {
             array.values.iter_mut().flatten().for_each(|item| substitute(element_type, item, session));
         }
         Value::Record(row) => {
-            row.types.iter().zip(&mut row.values).for_each(|(field_type, field)| substitute(*field_type, field, session));
+            row.types
+                .iter()
+                .zip(&mut row.values)
+                .for_each(|(field_type, field)| substitute(*field_type, field, session));
         }
         _ => {}
     }

@@ -36,7 +36,7 @@ pub(super) const EXTENSION: Extension = Extension {
 const GREGORIAN: u64 = 0x01D3_BFDE_63B0_0000;
 
 /// Returns one of the predefined namespace UUIDs of RFC 9562 (DNS, URL, OID or X.500). They differ only in the byte
-/// `own`.
+/// `last_byte`.
 fn namespace(last_byte: u8) -> Value {
     Value::Uuid([0x6B, 0xA7, 0xB8, last_byte, 0x9D, 0xAD, 0x11, 0xD1, 0x80, 0xB4, 0x00, 0xC0, 0x4F, 0xD4, 0x30, 0xC8])
 }
@@ -100,10 +100,11 @@ mod tests {
 
     #[test]
     fn names_give_the_uuids_of_postgresql() {
-        let uuid_of = |version| match name_based_uuid(&[namespace(0x10), Value::text("www.example.com")], version).unwrap() {
-            Value::Uuid(bytes) => bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>(),
-            _ => String::new(),
-        };
+        let uuid_of =
+            |version| match name_based_uuid(&[namespace(0x10), Value::text("www.example.com")], version).unwrap() {
+                Value::Uuid(bytes) => bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>(),
+                _ => String::new(),
+            };
         assert_eq!(uuid_of(3), "5df418813aed351588a72f4a814cf09e");
         assert_eq!(uuid_of(5), "2ed6657de927568b95e12665a8aea6a2");
         let [one, other] = [0, 0].map(|now| of_time(now, node()));

@@ -151,7 +151,8 @@ impl VectorIndex {
         }
         let dimensions = u32::try_from(type_mod).map_err(|_| invalid("column does not have dimensions"))?;
         if dimensions > vector_type.max_dimensions() {
-            let message = format!("column cannot have more than {} dimensions for {method} index", vector_type.max_dimensions());
+            let message =
+                format!("column cannot have more than {} dimensions for {method} index", vector_type.max_dimensions());
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
         if build_breadth < 2 * links {
@@ -246,7 +247,7 @@ fn default_class(method: &str) -> Option<&'static str> {
     (method == "ivfflat").then_some("vector_l2_ops")
 }
 
-/// Resolves the operator class of a key whose type is `of`.
+/// Resolves the operator class of a key whose type is `vector_type`.
 fn operator_class(
     VectorIndexClauses { method, class, .. }: VectorIndexClauses<'_>,
     vector_type: Option<VectorType>,

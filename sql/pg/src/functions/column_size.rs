@@ -88,7 +88,9 @@ pub(crate) fn of_stored(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 fn measure(call: &Call<'_>, arguments: &[Value], size: fn(u32, &Value) -> Result<usize>) -> Result<Value> {
     match (call.args, arguments) {
-        ([argument_type], [value]) if !value.is_null() => Ok(Value::Int4(size(*argument_type, value)?.try_into().unwrap_or(i32::MAX))),
+        ([argument_type], [value]) if !value.is_null() => {
+            Ok(Value::Int4(size(*argument_type, value)?.try_into().unwrap_or(i32::MAX)))
+        }
         _ => Ok(Value::Null),
     }
 }
@@ -97,7 +99,7 @@ fn unsupported(type_oid: u32) -> rupg_common::Error {
     not_yet(&format!("pg_column_size of type {}", rupg_analyze::types::name(type_oid)))
 }
 
-/// Returns the base type of `of`. Fails with 0A000 for an extension's type that is not stored as its text.
+/// Returns the base type of `type_oid`. Fails with 0A000 for an extension's type that is not stored as its text.
 fn type_of(type_oid: u32) -> Result<&'static TypeRow> {
     let is_known = base_type::below(type_oid).is_none_or(|(_, base_type)| base_type.is_text);
     builtin::type_by_oid(rupg_func::base_type(type_oid)).filter(|_| is_known).ok_or_else(|| unsupported(type_oid))

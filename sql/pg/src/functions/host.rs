@@ -176,7 +176,8 @@ pub trait Host {
     fn reserve(&self, bytes: usize) -> Result<()>;
     /// Returns the context that the statement inherits from the functions and triggers that it runs in.
     fn call_scope(&self) -> &CallScope;
-    /// Calls a function that the session implements. `types` are the argument types, and `gives` is the result type.
+    /// Calls a function that the session implements. `types` are the argument types, and `result_type` is the result
+    /// type.
     fn call(&self, name: &str, types: &[u32], arguments: &[Value], result_type: u32) -> Result<Value>;
     /// Calls a function that the session implements and that returns records. Returns the fields of each record.
     fn rows(&self, name: &str, _arguments: &[Value]) -> Result<Vec<Vec<Value>>> {

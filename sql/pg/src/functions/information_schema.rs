@@ -116,7 +116,8 @@ fn field<'a>(row: &'a Value, table: &str, column: &str) -> Option<&'a Value> {
 fn through_domain(arguments: &[Value], [of_column, of_domain]: [&str; 2]) -> Option<Value> {
     let [column, type_argument] = arguments else { return None };
     let is_domain = *field(type_argument, "pg_type", "typtype")? == Value::Char(b'd');
-    if is_domain { field(type_argument, "pg_type", of_domain) } else { field(column, "pg_attribute", of_column) }.cloned()
+    if is_domain { field(type_argument, "pg_type", of_domain) } else { field(column, "pg_attribute", of_column) }
+        .cloned()
 }
 
 /// Returns the `pg_proc` rows of the `information_schema` helper functions. `offset` is added to their oids, and `lang`
@@ -177,7 +178,11 @@ pub(crate) fn is_one(function: u32) -> bool {
 /// Calls one of this module's functions. Returns `None` for any other function.
 pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Option<Vec<Value>> {
     if function == EXPAND_ARRAY {
-        let element = call.args.first().and_then(|argument_type| builtin::type_by_oid(*argument_type)).map_or(oid::TEXT, |row| row.elem);
+        let element = call
+            .args
+            .first()
+            .and_then(|argument_type| builtin::type_by_oid(*argument_type))
+            .map_or(oid::TEXT, |row| row.elem);
         let Some(Value::Array(array)) = arguments.first() else { return Some(Vec::new()) };
         let row = |(place, value): (i32, &Option<Value>)| {
             let values = vec![value.clone().unwrap_or(Value::Null), Value::Int4(place)];
@@ -213,7 +218,10 @@ mod tests {
         assert_eq!(call_with("_pg_numeric_precision", oid::NUMERIC, (5 << 16) + 2 + 4), Value::Int4(5));
         assert_eq!(call_with("_pg_numeric_scale", oid::NUMERIC, (5 << 16) + 2 + 4), Value::Int4(2));
         // The type modifier is that of `interval day to second(3)`.
-        assert_eq!(call_with("_pg_interval_type", oid::INTERVAL, (0x1C08 << 16) | 3), Value::Text("DAY TO SECOND(3)".into()));
+        assert_eq!(
+            call_with("_pg_interval_type", oid::INTERVAL, (0x1C08 << 16) | 3),
+            Value::Text("DAY TO SECOND(3)".into())
+        );
         assert_eq!(call_with("_pg_interval_type", oid::INTERVAL, -1), Value::Null);
     }
 }

@@ -149,7 +149,8 @@ pub(crate) fn checked(call: &Call<'_>, arguments: &[Value], is_variadic: bool) -
     let mut key_values = Vec::from_iter(call.args.iter().copied().zip(arguments.iter().cloned()).skip(BOUND_ARGUMENTS));
     if let (true, Some((array_type, array))) = (is_variadic, key_values.first().cloned()) {
         let values = if let Value::Array(array) = array { array.values } else { Vec::new() };
-        key_values = values.into_iter().map(|value| (types::element(array_type), value.unwrap_or(Value::Null))).collect();
+        key_values =
+            values.into_iter().map(|value| (types::element(array_type), value.unwrap_or(Value::Null))).collect();
     }
     let columns = key_expressions(table)?;
     if columns.len() != key_values.len() {
@@ -162,7 +163,8 @@ pub(crate) fn checked(call: &Call<'_>, arguments: &[Value], is_variadic: bool) -
     for (at, ((column, class), (key_type, value))) in columns.iter().zip(&key.classes).zip(key_values).enumerate() {
         if key_type != column.ty && (is_variadic || !rupg_analyze::is_binary_coercible(key_type, column.ty)) {
             let quote = if is_variadic { "\"" } else { "" };
-            let [column_type, value_type] = [column.ty, key_type].map(|type_oid| format!("{quote}{}{quote}", types::name(type_oid)));
+            let [column_type, value_type] =
+                [column.ty, key_type].map(|type_oid| format!("{quote}{}{quote}", types::name(type_oid)));
             let at = at + 1;
             return invalid(format!(
                 "column {at} of the partition key has type {column_type}, but supplied value is of type {value_type}"
@@ -175,7 +177,7 @@ pub(crate) fn checked(call: &Call<'_>, arguments: &[Value], is_variadic: bool) -
     Ok(Value::Bool(hash % u64::from(modulus.unsigned_abs()) == u64::from(remainder.unsigned_abs())))
 }
 
-/// Hashes a non-NULL value of the type `of` as the operator class `class` does.
+/// Hashes a non-NULL value of the type `type_oid` as the operator class `class` does.
 fn hash_by_class(call: &Call<'_>, catalog: &Catalog, class: u32, type_oid: u32, value: Value) -> Result<u64> {
     let Some(class) = user_class(catalog, class) else { return partition_keys::hash_of_value(type_oid, value) };
     let (function, args) = (hash_function(catalog, class)?, [type_oid, oid::INT8]);

@@ -30,7 +30,8 @@ fn first_difference<'a>(left: &'a Record, right: &'a Record) -> Result<Option<(u
     for (number, ((left_type, left), (other, right))) in (1..).zip(lefts.zip(rights)) {
         if left_type != other {
             let [left_type, other] = [left_type, other].map(format_type);
-            let message = format!("cannot compare dissimilar column types {left_type} and {other} at record column {number}");
+            let message =
+                format!("cannot compare dissimilar column types {left_type} and {other} at record column {number}");
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
         }
         if !is_identical(left_type, left, right)? {
@@ -69,7 +70,7 @@ fn order((type_oid, left, right): (u32, &Value, &Value)) -> Result<Ordering> {
     })
 }
 
-/// Implements `*=`, or `*<>` if `wanted` is false.
+/// Implements `*=`, or `*<>` if `expects_equal` is false.
 pub(crate) fn is_equal(arguments: &[Value], expects_equal: bool) -> Result<Value> {
     let [Value::Record(left), Value::Record(right)] = arguments else { return Ok(Value::Null) };
     Ok(Value::Bool(first_difference(left, right)?.is_none() == expects_equal))

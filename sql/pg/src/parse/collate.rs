@@ -457,7 +457,7 @@ impl Parentheses {
     }
 }
 
-/// Turns the markers of a text into COLLATE clauses. `shown` maps the name in a marker to the name to write.
+/// Turns the markers of a text into COLLATE clauses. `display` maps the name in a marker to the name to write.
 pub(crate) fn unmarked(text: &str, parentheses: Parentheses, display: &dyn Fn(&str) -> String) -> String {
     let mut text = text.to_owned();
     while let Some((range, clause)) = text.contains(MARKER).then(|| last_clause(&text, parentheses, display)).flatten()

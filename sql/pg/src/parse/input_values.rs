@@ -16,8 +16,8 @@ pub fn set_uncommitted_label_test(test: fn(u32) -> bool) {
     IS_UNCOMMITTED_LABEL.get_or_init(|| test);
 }
 
-/// Returns `value`, which was parsed from `text` as the type `of`. Fails as [`check`] does, and with 22P02 for an array
-/// of empty arrays, or for a snapshot with an invalid transaction id.
+/// Returns `value`, which was parsed from `text` as the type `type_oid`. Fails as [`check`] does, and with 22P02 for an
+/// array of empty arrays, or for a snapshot with an invalid transaction id.
 pub(crate) fn checked(type_oid: u32, text: &str, value: Value) -> Result<Value> {
     let invalid = |message: String| Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message);
     match &value {
@@ -59,7 +59,9 @@ pub(crate) fn check(type_oid: u32, value: &Value) -> Result<()> {
             let element = types::element(types::base(type_oid));
             array.values.iter().flatten().try_for_each(|item| check(element, item))
         }
-        Value::Record(row) => row.types.iter().zip(&row.values).try_for_each(|(field_type, field)| check(*field_type, field)),
+        Value::Record(row) => {
+            row.types.iter().zip(&row.values).try_for_each(|(field_type, field)| check(*field_type, field))
+        }
         Value::Range(range) => {
             let subtype = types::range_subtype(types::base(type_oid));
             check(subtype, &range.lower).and_then(|()| check(subtype, &range.upper))

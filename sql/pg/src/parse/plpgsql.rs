@@ -49,8 +49,8 @@ const OBJECTS: [(Item, Object); 5] = [
 
 /// What the parser asks about the catalog and the session, besides the questions of rupg's analyser.
 pub(crate) trait BodyEnv: Env {
-    /// Resolves the name in a COLLATE clause for the type `of`. Fails with 42704 for an unknown collation, and with
-    /// 42804 if the type has none.
+    /// Resolves the name in a COLLATE clause for the type `type_oid`. Fails with 42704 for an unknown collation, and
+    /// with 42804 if the type has none.
     fn named_collation(&self, name: &[String], type_oid: u32) -> Result<u32>;
     /// Returns the oid of the collation of a table's column, unless it has none or the default one.
     fn column_collation(&self, table: u32, column: &str) -> Option<u32>;

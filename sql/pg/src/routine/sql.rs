@@ -154,8 +154,8 @@ fn prepare_with_rules(frame: &Frame<'_>, statement: (u32, usize), types: &[u32])
     }
 }
 
-/// Returns true if an SQL function that returns the type `gives` must combine the `columns` of its last query into one
-/// row value. That is false for a scalar result, and for a single column that already is such a row.
+/// Returns true if an SQL function that returns the type `result_type` must combine the `columns` of its last query
+/// into one row value. That is false for a scalar result, and for a single column that already is such a row.
 fn builds_row(columns: &[u32], result_type: u32) -> bool {
     let is_row = |oid: u32| oid == RECORD || builtin::type_by_oid(oid).is_some_and(|row| row.kind == b'c');
     is_row(result_type) && !matches!(*columns, [one] if one == result_type || (result_type == RECORD && is_row(one)))

@@ -9,7 +9,7 @@ use crate::{catalog::types, extensions::base_type, oids::PG_CATALOG};
 const DIMENSION_BYTES: usize = 8;
 
 /// Replaces each oid embedded in `bytes`, the binary form of a value, with `new_oid(oid)`. Used when a database is
-/// copied. `of` is the value's type in the copy; the original's types need not exist any more. Returns `None` for
+/// copied. `type_oid` is the value's type in the copy; the original's types need not exist any more. Returns `None` for
 /// malformed bytes. Domain constraints are not checked.
 pub fn renumber(type_oid: u32, mut bytes: &mut [u8], new_oid: &dyn Fn(u32) -> u32) -> Option<()> {
     let (row, rest) = (types::row(type_oid)?, &mut bytes);

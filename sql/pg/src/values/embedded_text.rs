@@ -81,7 +81,8 @@ fn copy_word(rest: &mut &[u8], out: &mut Vec<u8>) -> Result<u32> {
 }
 
 impl Conversion {
-    /// Appends the converted binary form of a value of type `of`. The text form of any value converts as type `text`.
+    /// Appends the converted binary form of a value of type `type_oid`. The text form of any value converts as type
+    /// `text`.
     ///
     /// Fails as [`Encoding::decode`] and [`Encoding::encode`] do, with 22P03 for malformed bytes, and with 0A000 for
     /// `xml`, `tsvector` and `tsquery`.

@@ -24,7 +24,7 @@ pub struct Operator {
 }
 
 impl Operator {
-    /// Resolves an operator's name for two operands of the type `of`.
+    /// Resolves an operator's name for two operands of the type `type_oid`.
     pub fn find(name: &str, type_oid: u32) -> Option<Self> {
         let taking = |input: u32| builtin::operators_named(name).find(|row| row.left == input && row.right == input);
         let row = input_types(type_oid).into_iter().find_map(taking)?;

@@ -71,19 +71,19 @@ pub fn of_method(method: &str) -> impl Iterator<Item = &'static IndexClass> {
     ALL.iter().filter(move |class| class.method == method)
 }
 
-/// Returns the class among `classes` that is the default for a key of the type `of`.
+/// Returns the class among `classes` that is the default for a key of the type `type_oid`.
 pub fn default_among(classes: &[&'static IndexClass], type_oid: u32) -> Option<&'static IndexClass> {
     inputs(type_oid)
         .into_iter()
         .find_map(|input| classes.iter().copied().find(|class| class.is_default && class.input == input))
 }
 
-/// Returns whether a built-in btree class is the default for the type `of`.
+/// Returns whether a built-in btree class is the default for the type `type_oid`.
 pub(crate) fn has_builtin_order(type_oid: u32) -> bool {
     default_among(&Vec::from_iter(of_method("btree").filter(|class| class.extension.is_none())), type_oid).is_some()
 }
 
-/// Returns the error 42704 for a key of the type `of` that names no class, and whose type has no default one.
+/// Returns the error 42704 for a key of the type `type_oid` that names no class, and whose type has no default one.
 pub fn no_default(method: &str, type_oid: u32) -> Error {
     let message =
         format!("data type {} has no default operator class for access method \"{method}\"", types::shown(type_oid));
@@ -139,7 +139,7 @@ impl IndexClass {
         })
     }
 
-    /// Fails with 42804 unless the class accepts a key of the type `of`.
+    /// Fails with 42804 unless the class accepts a key of the type `type_oid`.
     pub fn check_input(&self, type_oid: u32) -> Result<()> {
         if inputs(type_oid).contains(&self.input) {
             return Ok(());
@@ -148,7 +148,7 @@ impl IndexClass {
         Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
     }
 
-    /// Returns whether the class has another equality than the type `of` itself, as `text_ops` has for `citext`.
+    /// Returns whether the class has another equality than the type `type_oid` itself, as `text_ops` has for `citext`.
     pub fn changes_equality(&self, type_oid: u32) -> bool {
         let (input, padded) = (inputs(type_oid).into_iter().next(), Input::Builtin(oid::BPCHAR));
         self.name == "record_image_ops"
@@ -157,7 +157,7 @@ impl IndexClass {
     }
 }
 
-/// Returns the types whose operator classes accept a key of the type `of`, in the order of preference.
+/// Returns the types whose operator classes accept a key of the type `type_oid`, in the order of preference.
 fn inputs(type_oid: u32) -> Vec<Input> {
     types::use_learned_for(type_oid);
     let builtin = input_types(type_oid).into_iter().map(Input::Builtin);
@@ -168,8 +168,8 @@ fn inputs(type_oid: u32) -> Vec<Input> {
     array.into_iter().chain(builtin).collect()
 }
 
-/// Returns the types whose built-in operator classes and operators accept values of the type `of`, in the order of
-/// preference.
+/// Returns the types whose built-in operator classes and operators accept values of the type `type_oid`, in the order
+/// of preference.
 pub fn input_types(type_oid: u32) -> Vec<u32> {
     types::use_learned_for(type_oid);
     let base = rupg_func::base_type(type_oid);

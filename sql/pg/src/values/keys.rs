@@ -103,7 +103,10 @@ fn make_canonical(type_oid: u32, value: &mut Value) -> Result<()> {
             array.values.iter_mut().flatten().try_for_each(|value| make_canonical(element, value))?;
         }
         Value::Record(row) => {
-            row.types.iter().zip(&mut row.values).try_for_each(|(field_type, value)| make_canonical(*field_type, value))?;
+            row.types
+                .iter()
+                .zip(&mut row.values)
+                .try_for_each(|(field_type, value)| make_canonical(*field_type, value))?;
         }
         Value::Range(range) => bounds(range)?,
         Value::Multirange(ranges) => ranges.iter_mut().try_for_each(bounds)?,

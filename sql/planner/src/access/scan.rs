@@ -162,7 +162,7 @@ pub(super) fn extended_estimate(
 }
 
 /// Adds an incremental sort above an index scan whose last sort key is a text. It is needed because the index orders
-/// that text only by its first `kept` characters.
+/// that text only by its first `kept_characters` characters.
 fn sort_long_texts(
     catalog: &mut dyn AccessCatalog,
     input: Node,

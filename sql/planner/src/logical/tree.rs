@@ -9,7 +9,7 @@ use crate::{
     plan::{ColumnId, JoinType, Node},
 };
 
-/// Builds an inner join of `parts`, flattening nested inner joins. Their conditions come before `own`.
+/// Builds an inner join of `parts`, flattening nested inner joins. Their conditions come before `exprs`.
 pub(crate) fn inner_join(parts: impl IntoIterator<Item = JoinTree>, exprs: Vec<Expr>) -> JoinTree {
     let (mut items, mut conditions) = (Vec::new(), Vec::new());
     for (more_items, more_conditions) in parts.into_iter().map(into_items) {

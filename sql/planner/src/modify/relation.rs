@@ -117,12 +117,18 @@ pub(super) fn function_effects(state: &PlannerState<'_>) -> Effects {
 /// Like `function_effects`, plus the effects of the relation's triggers and constraints.
 pub(super) fn effects(state: &PlannerState<'_>, relation: &ResultRelation) -> SqlResult<Effects> {
     let mut effects = function_effects(state);
-    effects.has_triggers = relation.operations.iter().any(|operation_plan| !operation_plan.before.is_empty() || !operation_plan.after.is_empty());
-    let Some(named_table) = &relation.table else { return Ok(Effects { has_triggers: true, is_observed: true, ..effects }) };
+    effects.has_triggers = relation
+        .operations
+        .iter()
+        .any(|operation_plan| !operation_plan.before.is_empty() || !operation_plan.after.is_empty());
+    let Some(named_table) = &relation.table else {
+        return Ok(Effects { has_triggers: true, is_observed: true, ..effects });
+    };
     let does = |operation| relation.operations.iter().any(|candidate| candidate.operation == operation);
     // A row that moves to another partition is deleted and inserted.
     let may_move = does(Operation::Update) && named_table.family.partitioned_by.is_some();
-    let assigned = Vec::from_iter(relation.updated.iter().filter_map(|at| Some(&named_table.visible().nth(*at)?.1.name)));
+    let assigned =
+        Vec::from_iter(relation.updated.iter().filter_map(|at| Some(&named_table.visible().nth(*at)?.1.name)));
     for table in relation.tables() {
         let may_change = |at: usize| {
             may_move || assigned.contains(&&table.columns[at].name) || table.columns[at].generated.is_some()

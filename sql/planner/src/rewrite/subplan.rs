@@ -105,8 +105,8 @@ fn subplan_kind(state: &PlannerState, subquery: &SubQuery, is_correlated: bool) 
     })
 }
 
-/// Converts an equality to a hash key, if one side reads only the subquery's own columns (`own`) and the other none of
-/// them.
+/// Converts an equality to a hash key, if one side reads only the subquery's own columns (`columns`) and the other none
+/// of them.
 fn hash_key(state: &PlannerState, condition: &Expr, columns: &Columns) -> Option<JoinKey> {
     let (left, right, order) = as_equality(condition)?;
     let fits = |(outer, inner): &(&Expr, &Expr)| {

@@ -50,7 +50,7 @@ pub(super) fn bound_rows(bound: &Option<Expr>) -> Option<f64> {
     }
 }
 
-/// Returns the number of input rows that OFFSET and LIMIT read, for a consumer that wants `wanted` rows.
+/// Returns the number of input rows that OFFSET and LIMIT read, for a consumer that wants `wanted_rows` rows.
 pub(super) fn rows_below_limit(limit: &LimitClause, wanted_rows: Option<f64>) -> Option<f64> {
     let rows = bound_rows(&limit.count).into_iter().chain(wanted_rows).reduce(f64::min)?;
     Some((rows + bound_rows(&limit.offset).unwrap_or(0.0)).max(1.0))

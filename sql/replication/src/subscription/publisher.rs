@@ -85,7 +85,7 @@ fn field(row: &TextRow, at: usize) -> &str {
     row.get(at).and_then(Option::as_deref).unwrap_or_default()
 }
 
-/// Puts `what` before the message of the publisher's error.
+/// Puts `description` before the message of the publisher's error.
 fn failed(description: String, error: SqlError) -> SqlError {
     let message = format!("{description}: {}", error.message);
     error.with_message(message)

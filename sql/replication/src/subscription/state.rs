@@ -149,7 +149,7 @@ pub async fn tables(txn: &Txn, subscription: u32) -> SqlResult<Vec<TableState>> 
     records::list(txn, table_key(subscription, 0), table_key(subscription, u32::MAX)).await
 }
 
-/// Makes `wanted` the tables of a subscription. New ones begin in `phase`, and the others keep their state.
+/// Makes `table_ids` the tables of a subscription. New ones begin in `phase`, and the others keep their state.
 pub async fn set_tables(txn: &Txn, subscription: u32, table_ids: &[u32], phase: TablePhase) -> SqlResult<()> {
     let stored_ids =
         BTreeSet::from_iter(tables(&txn.at_fresh_snapshot(), subscription).await?.iter().map(|state| state.table));

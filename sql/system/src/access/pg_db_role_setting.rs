@@ -11,7 +11,11 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut groups = BTreeMap::<(u32, u32), Vec<String>>::new();
     for default in &snapshot.roles().defaults {
         let database_and_role = (default.database.map_or(0, oids::database), default.role.unwrap_or(0));
-        groups.entry(database_and_role).or_default().push(format!("{}={}", pg::settings::spelling(&default.name), default.value));
+        groups.entry(database_and_role).or_default().push(format!(
+            "{}={}",
+            pg::settings::spelling(&default.name),
+            default.value
+        ));
     }
     let mut rows = SystemTable::of(PG_CATALOG, "pg_db_role_setting");
     for ((database, role), settings) in groups {

@@ -54,8 +54,8 @@ fn role_of(catalog: &CatalogSnapshot, argument: Option<&Datum>) -> SqlResult<u32
     }
 }
 
-/// Parses a privilege list such as `SELECT, UPDATE WITH GRANT OPTION`. `known` maps an upper-case privilege name to its
-/// bit. Fails with 22023 for an unknown name.
+/// Parses a privilege list such as `SELECT, UPDATE WITH GRANT OPTION`. `privilege_named` maps an upper-case privilege
+/// name to its bit. Fails with 22023 for an unknown name.
 fn parse_privileges(list: &Datum, privilege_named: impl Fn(&str) -> Option<Privileges>) -> SqlResult<HeldPrivileges> {
     let mut required = HeldPrivileges::default();
     let Datum::Text(list) = list else { return Ok(required) };

@@ -228,12 +228,19 @@ impl NameResolver<'_> {
 
     /// Resolves the name of a relation's constraint, rule, trigger or policy. `noun` and `holder` name it and its
     /// relation in the error.
-    fn part(&self, noun: &str, holder: &str, names: &[String], [table, parent_column, name_column]: [&str; 3]) -> SqlResult<Address> {
+    fn part(
+        &self,
+        noun: &str,
+        holder: &str,
+        names: &[String],
+        [table, parent_column, name_column]: [&str; 3],
+    ) -> SqlResult<Address> {
         let Some((name, relation)) = names.split_last().filter(|(_, relation)| !relation.is_empty()) else {
             return Err(SqlError::syntax("must specify relation and object name"));
         };
         let relation = self.relation(relation)?;
-        let found = self.rows(table, parent_column, relation.oid("oid"))?.into_iter().find(|row| row.text(name_column) == name);
+        let found =
+            self.rows(table, parent_column, relation.oid("oid"))?.into_iter().find(|row| row.text(name_column) == name);
         let found = found.map(|row| Address::new(class_of(table), row.oid("oid")));
         found.ok_or_else(|| missing(format!("{noun} \"{name}\" for {holder} \"{}\"", relation.text("relname"))))
     }
@@ -313,8 +320,10 @@ impl NameResolver<'_> {
         let (method, names) = names.split_first().ok_or_else(|| invalid("name list length must be at least 2"))?;
         let [name, schema, method_column] = ["name", "namespace", "method"].map(|column| format!("{prefix}{column}"));
         let oid = self.by_name("access method", method)?;
-        let found =
-            self.visible(table, [name.as_str(), schema.as_str()], names)?.into_iter().find(|row| row.oid(&method_column) == oid);
+        let found = self
+            .visible(table, [name.as_str(), schema.as_str()], names)?
+            .into_iter()
+            .find(|row| row.oid(&method_column) == oid);
         found.map(|row| Address::new(class_of(table), row.oid("oid"))).ok_or_else(|| {
             let message = format!("{noun} \"{}\" does not exist for access method \"{method}\"", names.join("."));
             SqlError::new(SqlState::UNDEFINED_OBJECT, message)

@@ -22,7 +22,8 @@ pub(super) fn fill(
                 .columns
                 .iter()
                 .find(|candidate| id == Some(candidate.id.into()) && table.shows_missing_value(candidate));
-            let Some((column_type, stored)) = column.and_then(|column| Some((column.column_type, column.missing.as_ref()?)))
+            let Some((column_type, stored)) =
+                column.and_then(|column| Some((column.column_type, column.missing.as_ref()?)))
             else {
                 continue;
             };

@@ -62,7 +62,7 @@ pub(super) struct ShownDistribution {
     type_and_collation: (u32, u32),
 }
 
-/// Decodes values of the type `of` from its binary format.
+/// Decodes values of the type `type_oid` from its binary format.
 fn decode(listed: &[Vec<u8>], type_oid: u32, session_snapshot: &SessionSnapshot) -> pg::Result<Vec<Value>> {
     listed.iter().map(|bytes| pg::io::receive(type_oid, -1, bytes, session_snapshot)).collect()
 }
@@ -77,7 +77,11 @@ impl ShownDistribution {
         session_snapshot: &SessionSnapshot,
     ) -> SqlResult<Self> {
         let listed = |numbers: &[u32]| {
-            pg::aggregate::value_list(type_and_collation.0, numbers.iter().map(|number| value(*number)).collect(), session_snapshot)
+            pg::aggregate::value_list(
+                type_and_collation.0,
+                numbers.iter().map(|number| value(*number)).collect(),
+                session_snapshot,
+            )
         };
         let floats = |numbers: &[f32]| list(numbers.iter().copied().map(Value::Float4));
         let elements = match (&distribution.elements, element_type(type_and_collation.0)) {
@@ -174,7 +178,8 @@ impl ColumnStatistics {
         let value = |number: u32| values.get(number as usize).cloned().unwrap_or(Value::Null);
         let type_and_collation = (record.type_oid, collation);
         let distribution =
-            ShownDistribution::new(&record.distribution, record.rows, type_and_collation, &value, session_snapshot).ok()?;
+            ShownDistribution::new(&record.distribution, record.rows, type_and_collation, &value, session_snapshot)
+                .ok()?;
         let column = (record.number as i16, name);
         Some(ColumnStatistics { relation, column, inherited: record.inherited, reads, distribution })
     }

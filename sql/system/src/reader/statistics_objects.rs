@@ -113,14 +113,22 @@ impl ShownObject<'_> {
         for (at, key) in self.definition.keys.iter().enumerate().skip(self.definition.columns.len()) {
             let (pg_type, value) = (key.gives().pg_type, |number: u32| self.statistics.value(at, number).clone());
             let type_and_collation = (pg_type.oid(), oids::collation_of(pg_type));
-            all.push(ShownDistribution::new(&data.keys[at], data.rows as f64, type_and_collation, &value, self.session_snapshot)?);
+            all.push(ShownDistribution::new(
+                &data.keys[at],
+                data.rows as f64,
+                type_and_collation,
+                &value,
+                self.session_snapshot,
+            )?);
         }
         Ok(all)
     }
 
     fn data_row(&self) -> SqlResult<Vec<Value>> {
         let ([counts, dependencies], items) = (self.counts_and_dependencies(), self.items()?);
-        let types = Vec::from_iter(SystemTable::of(PG_CATALOG, "pg_statistic").columns().iter().map(|(_, column_type)| *column_type));
+        let types = Vec::from_iter(
+            SystemTable::of(PG_CATALOG, "pg_statistic").columns().iter().map(|(_, column_type)| *column_type),
+        );
         let expressions = self.expressions()?.into_iter().map(|expression| expression.catalog_row(0, 0, false));
         Ok(vec![
             Value::Oid(pg::oids::oid_of_relation(self.object.id)),

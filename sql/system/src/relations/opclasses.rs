@@ -5,7 +5,8 @@ use catalog::{CatalogSnapshot, descriptor::expression::KeyClauses, indexes::Inde
 /// Returns the oid of an index key's operator class. Release 0.1.0 accepted keys without a fitting class; for those it
 /// returns the default btree class, or else 0.
 pub(crate) fn of_key(snapshot: &CatalogSnapshot, index: &Index<'_>, pg_type: PgType, key: &KeyClauses) -> u32 {
-    let oid =
-        |(method, explicit_class)| snapshot.oid_of_class(snapshot.class_of_stored_key(method, pg_type.oid(), explicit_class).ok()?.class);
+    let oid = |(method, explicit_class)| {
+        snapshot.oid_of_class(snapshot.class_of_stored_key(method, pg_type.oid(), explicit_class).ok()?.class)
+    };
     [(index.method_name(), key.class.as_ref()), ("btree", None)].into_iter().find_map(oid).unwrap_or(0)
 }

@@ -122,7 +122,8 @@ fn push_toast(rows: &mut SystemTable, toast: ToastTable<'_>) {
 fn push_attribute(rows: &mut SystemTable, relation: u32, number: u32, column: &ColumnDescriptor) {
     let row = column.column_type.pg_type.row();
     let type_row = pg::types::row(row.oid);
-    let letter = |field: fn(&pg::types::TypeRow) -> u8| text(type_row.map_or('i', |row| char::from(field(row))).to_string());
+    let letter =
+        |field: fn(&pg::types::TypeRow) -> u8| text(type_row.map_or('i', |row| char::from(field(row))).to_string());
     rows.push(&[
         ("attrelid", oid(relation)),
         ("attname", text(&column.name)),

@@ -39,7 +39,7 @@ pub struct KeyDecoder {
 }
 
 impl KeyDecoder {
-    /// Creates a decoder for the keys of a secondary index. `wanted` lists the columns to decode, as for
+    /// Creates a decoder for the keys of a secondary index. `wanted_columns` lists the columns to decode, as for
     /// [`RowDecoder::new`]. On return, it lists only those that the caller must still get from the table row.
     pub fn of_index(table: &TableDescriptor, index: &IndexCodec, wanted_columns: &mut Vec<(usize, usize)>) -> Self {
         let mut decoder = KeyDecoder { shards: index.form().shards(), ..KeyDecoder::default() };
@@ -100,7 +100,7 @@ pub struct RowDecoder {
 }
 
 impl RowDecoder {
-    /// Creates a decoder. Each pair in `wanted` is a column's position in the table and its slot in the output.
+    /// Creates a decoder. Each pair in `wanted_columns` is a column's position in the table and its slot in the output.
     pub fn new(table: &TableDescriptor, wanted_columns: impl IntoIterator<Item = (usize, usize)>) -> Self {
         let RowDecoder { mut key, mut fields } = RowDecoder::default();
         key.shards = Shards::new(table.hash_shards);
@@ -238,7 +238,9 @@ mod tests {
             ("{1,NULL}", PgType::Int4Array.plain()),
         ] {
             let (oid, session_snapshot) = (type_oid.pg_type.oid(), Default::default());
-            let datum = values::datum(pg::io::input(oid, type_oid.type_mod, text, &session_snapshot).unwrap(), type_oid).unwrap();
+            let datum =
+                values::datum(pg::io::input(oid, type_oid.type_mod, text, &session_snapshot).unwrap(), type_oid)
+                    .unwrap();
             let columns = (1..=4).map(|id| ColumnDescriptor::new(id, format!("c{id}"), type_oid)).collect();
             let table = TableDescriptor::new(100, "t", columns, vec![1, 0]);
             let (codec, row) = (TableCodec::new(&table), [datum.clone(), datum.clone(), Datum::Null, datum]);

@@ -273,7 +273,9 @@ impl IndexExpressions {
     /// order-preserving sort key.
     fn stored(&self, place: usize, datum: Datum) -> SqlResult<Datum> {
         let Some(sort_type) = self.sort_types[place].filter(|_| !datum.is_null()) else { return Ok(datum) };
-        Ok(Datum::Bytea(pg::eval::stored_sort_key(sort_type, &values::value(&datum, self.keys[place].gives())?)?.into()))
+        Ok(Datum::Bytea(
+            pg::eval::stored_sort_key(sort_type, &values::value(&datum, self.keys[place].gives())?)?.into(),
+        ))
     }
 
     /// Evaluates the index expressions for `row`, and returns the key values of each resulting entry. A partial index

@@ -144,8 +144,8 @@ impl TableCodec {
         Ok(row)
     }
 
-    /// Decodes the `wanted` columns (`None`: all) into `row`, which must have one NULL datum for each column of the
-    /// table. Other columns are left unchanged.
+    /// Decodes the `wanted_columns` columns (`None`: all) into `row`, which must have one NULL datum for each column of
+    /// the table. Other columns are left unchanged.
     pub fn decode_into(
         &self,
         key: &[u8],

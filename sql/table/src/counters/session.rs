@@ -119,7 +119,7 @@ impl SessionCounters {
         levels.resize_with(count, SubtransactionCounts::default);
     }
 
-    /// Ends the subtransactions of all but the first `kept` savepoints.
+    /// Ends the subtransactions of all but the first `depth` savepoints.
     pub fn end_subtransactions(&self, depth: usize, committed: bool) {
         self.merge(&mut self.levels.lock(), depth, committed);
     }

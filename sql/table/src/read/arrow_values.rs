@@ -18,7 +18,7 @@ use pg::{Numeric, Value};
 /// Maximum number of enum labels that are cached while a column is converted. The cache is searched linearly.
 const MAX_LABELS: usize = 32;
 
-/// Converts an Arrow column of the SQL type `of` to values.
+/// Converts an Arrow column of the SQL type `column_type` to values.
 pub fn values_of(column: &ArrayRef, column_type: ColumnType) -> SqlResult<Vec<Value>> {
     fn each<T>(cells: impl IntoIterator<Item = Option<T>>, value: impl Fn(T) -> Value) -> SqlResult<Vec<Value>> {
         Ok(cells.into_iter().map(|cell| cell.map_or(Value::Null, &value)).collect())

@@ -52,7 +52,7 @@ pub struct IndexCursor {
     pages: VecDeque<SpanPage>,
     /// The read position in the first buffered scan response, in bytes.
     offset: usize,
-    /// The rows that were fetched by key. The field `given` counts how many of them the cursor has returned.
+    /// The rows that were fetched by key. The field `returned_count` counts how many of them the cursor has returned.
     rows: SmallVec<[(Bytes, Bytes); 1]>,
     returned_count: usize,
     /// Whether the scan returns index entries whose rows must still be fetched.

@@ -22,7 +22,7 @@ pub(super) fn is_text_array(type_oid: u32) -> bool {
     matches!(pg::types::below_domains(type_oid, -1).0, oid::TEXT_ARRAY | oid::VARCHAR_ARRAY)
 }
 
-/// Returns the bytes by which a value of the ordered type `of` sorts. The value must not be NULL.
+/// Returns the bytes by which a value of the ordered type `type_oid` sorts. The value must not be NULL.
 pub(super) fn sort_key(value: &Value, type_oid: u32, collator: Option<Collator>) -> pg::Result<Vec<u8>> {
     match (value, collator) {
         (Value::Text(text), Some(collator)) => Ok(collator.key(text)),
@@ -160,7 +160,7 @@ pub struct ElementDistribution {
 
 impl Distribution {
     /// Replaces the oids within the listed values and elements, for a copy of the database in which the values have the
-    /// type `of`. Returns `None` if a value is not of that type.
+    /// type `type_oid`. Returns `None` if a value is not of that type.
     pub(super) fn renumber_oids(&mut self, type_oid: u32, new_oid: &dyn Fn(u32) -> u32) -> Option<()> {
         self.values.iter_mut().try_for_each(|value| pg::embedded_oids::renumber(type_oid, value, new_oid))?;
         let mut elements = self.elements.iter_mut().flat_map(|elements| &mut elements.values);

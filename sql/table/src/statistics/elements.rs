@@ -16,8 +16,8 @@ const ELEMENTS_PER_TARGET: usize = 10;
 /// An element is listed only if its count exceeds the greatest possible error of a count by this factor.
 const MIN_COUNT_PER_ERROR: usize = 9;
 
-/// Returns the type of the elements that are counted in values of the type `of`. `None` if it has no elements, or if
-/// they cannot be both sorted and hashed.
+/// Returns the type of the elements that are counted in values of the type `type_oid`. `None` if it has no elements, or
+/// if they cannot be both sorted and hashed.
 pub fn element_type(type_oid: u32) -> Option<u32> {
     const WITHOUT_HASH: [u32; 5] = [oid::BIT, oid::VARBIT, oid::MONEY, oid::TSVECTOR, oid::TSQUERY];
     match pg::types::below_domains(type_oid, -1).0 {
@@ -53,7 +53,7 @@ struct ElementCounter {
 }
 
 impl ElementCounter {
-    /// Creates a counter that finds the `wanted` most common elements, if their frequencies follow Zipf's law.
+    /// Creates a counter that finds the `target_count` most common elements, if their frequencies follow Zipf's law.
     fn new(target_count: usize) -> Self {
         let bucket_width = (target_count * 1000 / 7).max(1);
         ElementCounter { tallies: BTreeMap::new(), bucket_width, row_counts: Vec::new(), total: 0 }
@@ -77,7 +77,7 @@ impl ElementCounter {
         self.row_counts.push(self.total - before);
     }
 
-    /// Returns the `wanted` most common elements at most, in the order of their sort keys.
+    /// Returns the `target_count` most common elements at most, in the order of their sort keys.
     fn most_common(&self, target_count: usize) -> Vec<&ElementCount> {
         let (cutoff, mut bytes) = (MIN_COUNT_PER_ERROR * self.total / self.bucket_width, 0);
         let listable = self.tallies.iter().filter(|(key, tally)| tally.rows > cutoff && key.len() <= MAX_VALUE_BYTES);
@@ -103,7 +103,7 @@ impl ElementCounter {
 }
 
 impl ElementDistribution {
-    /// Describes the elements of sampled `values` of the type `of`. Returns `None` if the type has no
+    /// Describes the elements of sampled `values` of the type `type_oid`. Returns `None` if the type has no
     /// [`element_type`], or if all values are NULL.
     pub(super) fn new(
         values: &[Value],

@@ -29,7 +29,7 @@ pub fn column_target(table: &TableDescriptor, column: &ColumnDescriptor) -> Opti
     table.annotation(AnnotationKind::Statistics, column.id)?.parse().ok()
 }
 
-/// Ranks values of the type `of`. All values of a type without an order get the same rank.
+/// Ranks values of the type `type_oid`. All values of a type without an order get the same rank.
 pub(super) fn ranked(values: &[Value], type_oid: u32, collator: Option<Collator>) -> SqlResult<RankedValues> {
     let is_ordered = pg::keys::is_ordered(type_oid);
     let key = |value: &Value| match value {
@@ -40,9 +40,9 @@ pub(super) fn ranked(values: &[Value], type_oid: u32, collator: Option<Collator>
     Ok(RankedValues::new(&values.iter().map(key).collect::<pg::Result<Vec<_>>>()?))
 }
 
-/// Adapts the distribution of sampled `values`, which stand for `rows` rows, to their type `of`. As in PostgreSQL,
-/// documents and ranges are not listed and count as unique, and nothing is known of the values of a type without an
-/// order. Arrays and documents get a distribution of their elements.
+/// Adapts the distribution of sampled `values`, which stand for `rows` rows, to their type `type_oid`. As in
+/// PostgreSQL, documents and ranges are not listed and count as unique, and nothing is known of the values of a type
+/// without an order. Arrays and documents get a distribution of their elements.
 pub(super) fn for_type(
     found: &Distribution,
     values: &[Value],
@@ -63,7 +63,7 @@ pub(super) fn for_type(
     Ok(Distribution { elements: ElementDistribution::new(values, type_oid, collator, target)?, ..whole })
 }
 
-/// Returns the average size in bytes of the values of the type `of`, with their length headers.
+/// Returns the average size in bytes of the values of the type `type_oid`, with their length headers.
 pub(super) fn average_width(values: &[Value], type_oid: u32) -> u32 {
     const HEADER_BYTES: usize = 4;
     if let Some(fixed) = pg::types::row(type_oid).and_then(|row| u32::try_from(row.len).ok()) {
@@ -122,7 +122,9 @@ impl Definition {
         let keys = texts.map(|text| Expression::computed(&text, &table)).collect::<SqlResult<Vec<_>>>()?;
         let columns = definition.columns.iter().map(|name| table.place_of(name)).collect::<SqlResult<Vec<_>>>()?;
         let read = keys.iter().flat_map(|key| key.columns()).map(|at| table.columns[at].column_type);
-        let types = read.flat_map(|column_type| [i64::from(column_type.pg_type.oid()), i64::from(column_type.type_mod)]).collect();
+        let types = read
+            .flat_map(|column_type| [i64::from(column_type.pg_type.oid()), i64::from(column_type.type_mod)])
+            .collect();
         let has = |kind: u8| definition.kinds.contains(&kind);
         let kinds = StatisticsKinds { distinct: has(b'd'), dependencies: has(b'f'), common: has(b'm') };
         let of_columns = columns.iter().filter_map(|at| column_target(&table, &table.columns[*at])).max();

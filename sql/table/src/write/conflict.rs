@@ -34,8 +34,8 @@ pub struct Arbiters {
 impl Arbiters {
     /// Selects the arbiters of `table`: the unique constraints on which ON CONFLICT detects conflicts.
     ///
-    /// `names` lists them, and `None` selects all. The names belong to `named`, the table in the INSERT statement. If
-    /// `table` is a partition of `named`, its corresponding constraints are selected.
+    /// `names` lists them, and `None` selects all. The names belong to `named_table`, the table in the INSERT
+    /// statement. If `table` is a partition of `named_table`, its corresponding constraints are selected.
     pub fn new(named_table: &TableDescriptor, names: Option<&[String]>, table: &TableDescriptor) -> Self {
         let is_named = |name: &String| names.is_none_or(|names| names.contains(name));
         let columns = |table: &TableDescriptor, positions: &mut dyn Iterator<Item = usize>| {

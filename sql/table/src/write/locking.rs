@@ -126,7 +126,7 @@ impl RowLocking {
         RowLock { mode, on_locked, absent: false, label: self.label.clone() }
     }
 
-    /// Locks the rows in `wanted` in order, without waiting. Stops at the first row that another transaction has
+    /// Locks the rows in `requests` in order, without waiting. Stops at the first row that another transaction has
     /// locked, and returns the rows before it. Later rows stay unlocked, because holding them while waiting for that
     /// row could cause a deadlock.
     pub async fn lock_free_prefix(

@@ -101,7 +101,8 @@ pub fn check(history: &History) -> Result<(), String> {
             }
         }
         let missing = |(element, lifetime): &(&u64, &ElementLifetime)| {
-            let came = lifetime.from < span.called || (!lifetime.with_emptying && observation.journal.contains(element));
+            let came =
+                lifetime.from < span.called || (!lifetime.with_emptying && observation.journal.contains(element));
             came && answered < lifetime.shaky && !seen.contains(element)
         };
         if let Some((element, lifetime)) = lives.iter().find(missing) {

@@ -95,7 +95,9 @@ impl<S: SystemUnderTest> Cluster<S> {
 
     /// Returns whether every region with a leader would keep a majority of its voters without this node.
     pub fn can_spare(&self, node: NodeIndex) -> bool {
-        let stores = (0..self.machines.len()).filter_map(|node| self.life(node)).filter_map(|incarnation| S::store(&incarnation));
+        let stores = (0..self.machines.len())
+            .filter_map(|node| self.life(node))
+            .filter_map(|incarnation| S::store(&incarnation));
         let led_regions = stores.flat_map(|store| store.statuses()).filter(|status| status.view.role == Role::Leader);
         let mut regions = led_regions.map(|status| status.view.region.clone());
         regions.all(|region| {

@@ -109,7 +109,7 @@ impl Connection {
         }
     }
 
-    /// Runs the `wanted` queries on all tables in one snapshot, beginning with table `first`.
+    /// Runs the `queries` queries on all tables in one snapshot, beginning with table `first`.
     async fn snapshot(&mut self, first: u64, queries: &[fn(&Statements) -> &'static str]) -> Result<Tables, SqlError> {
         self.query("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
         let rows = self.read_tables(first, queries).await;

@@ -91,7 +91,8 @@ impl AdvisoryLocks {
         locks.set_timeout(Some(PATIENCE));
         let name = environment.rng.random_range(0..NAMES);
         let (shared, wait) = (environment.rng.random_bool(0.3), environment.rng.random_bool(0.7));
-        let request = AdvisoryRequest { name: Name::One(name), shared, scope: Scope::Session, wait, label: Bytes::new() };
+        let request =
+            AdvisoryRequest { name: Name::One(name), shared, scope: Scope::Session, wait, label: Bytes::new() };
         if !locks.take(request.clone()).await? {
             return Ok("advisory locks of somebody else");
         }

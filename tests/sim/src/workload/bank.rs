@@ -162,8 +162,8 @@ impl Bank {
         }
     }
 
-    /// Checks the bank's final state, `books`, against the outcomes that clients saw. `asked` is the time at which the
-    /// read of `books` began.
+    /// Checks the bank's final state, `books`, against the outcomes that clients saw. `requested_at` is the time at
+    /// which the read of `books` began.
     fn verdict(&self, ledger: &Ledger, books: &BankContents, requested_at: Duration) -> Result<(), String> {
         let (balances, records, counters) = books;
         ledger::check_snapshot(balances, ACCOUNTS, INITIAL)?;

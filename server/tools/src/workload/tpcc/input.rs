@@ -99,11 +99,12 @@ pub(super) struct InputGenerator {
 }
 
 impl InputGenerator {
-    /// Creates the generator of terminal number `seat`. Terminals are assigned round-robin to warehouses, then to
-    /// districts.
+    /// Creates the generator of terminal number `terminal_number`. Terminals are assigned round-robin to warehouses,
+    /// then to districts.
     pub(super) fn new(size: Size, seed: u64, terminal_number: u64) -> InputGenerator {
         let warehouses = size.warehouses as u64;
-        let (warehouse, district) = ((terminal_number % warehouses) as i32 + 1, (terminal_number / warehouses) as i32 % DISTRICTS + 1);
+        let (warehouse, district) =
+            ((terminal_number % warehouses) as i32 + 1, (terminal_number / warehouses) as i32 % DISTRICTS + 1);
         // Terminals number their random streams down from `u64::MAX`, to avoid those of the initial data, which count
         // up from 0.
         InputGenerator { random: Random::new(seed, u64::MAX - terminal_number), warehouse, district, size }

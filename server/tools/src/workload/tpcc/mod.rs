@@ -183,8 +183,8 @@ async fn run_terminals(drive: &Driver, options: &RunOptions) -> anyhow::Result<(
     let began = drive.now();
     let report = Mutex::new(Report::new(began));
     let until = began + Duration::from_secs(options.seconds);
-    let terminals =
-        (0..options.sessions).map(|terminal_number| Terminal::new(drive, &report, options, until, terminal_number).run(size, &pace));
+    let terminals = (0..options.sessions)
+        .map(|terminal_number| Terminal::new(drive, &report, options, until, terminal_number).run(size, &pace));
     try_join_all(terminals).await?;
     let report = report.into_inner();
     print!("{}", report.render(drive.now(), options.output, options.statements));

@@ -58,7 +58,15 @@ impl<'a> Terminal<'a> {
         until: Duration,
         terminal_number: u64,
     ) -> Terminal<'a> {
-        Terminal { drive, report, options, until, seat: terminal_number, server: terminal_number as usize, session: None }
+        Terminal {
+            drive,
+            report,
+            options,
+            until,
+            seat: terminal_number,
+            server: terminal_number as usize,
+            session: None,
+        }
     }
 
     /// Runs TPC-C transactions until the end of the run. Fails on a wrong answer, or on an error that a retry cannot

@@ -92,7 +92,7 @@ fn visit(node: NodeRef<Scan>, spans: &KeySpans, execution: &mut Execution, sink:
         KeySpans::Index(None, Spans::Keys(keys)) => all(keys, |key| sink(key)),
         KeySpans::Index(index, spans) => visit_index(node, index.as_deref(), spans.clone(), execution, sink),
         KeySpans::Locators(locators) => visit_locators(node, locators, execution, sink),
-        KeySpans::AtLeast(count, part) => visit_repeated(node, *count, &**part, execution, sink),
+        KeySpans::AtLeast(count, part) => visit_repeated(node, *count, part, execution, sink),
         KeySpans::Or(parts) => all(parts, |part| visit(node, part, execution, sink)),
         KeySpans::And(parts) => match intersect(node, parts, execution)? {
             Some(keys) => all(keys, |key| sink(&key)),

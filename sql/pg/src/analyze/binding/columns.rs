@@ -39,8 +39,8 @@ impl<'a> Rewriter<'a> {
         renamed.chain(self.added_columns(relation)).collect()
     }
 
-    /// Returns true if a relation other than the one with the oid `own` has gained a column called `name`, by ADD or
-    /// RENAME COLUMN. An unqualified `name` could then resolve to the wrong column.
+    /// Returns true if a relation other than the one with the oid `own_relation` has gained a column called `name`, by
+    /// ADD or RENAME COLUMN. An unqualified `name` could then resolve to the wrong column.
     fn is_contested(&self, name: &str, own_relation: u32) -> bool {
         let mut others = self.references.addresses.iter().filter(|used| used.column == 0 && used.oid != own_relation);
         others.any(|used| self.new_column_names(used.oid).contains(&name))

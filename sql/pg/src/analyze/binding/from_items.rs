@@ -114,7 +114,7 @@ impl Rewriter<'_> {
     }
 
     /// Returns the shortest column alias list, such as the `(a, b)` of `t (a, b)`, that preserves a stored query's
-    /// meaning after a schema change. A newly added column gets a name that is not in `taken`.
+    /// meaning after a schema change. A newly added column gets a name that is not in `taken_names`.
     fn column_aliases(&self, item: &RangeItem, taken_names: &mut BTreeSet<String>) -> Vec<String> {
         let (mut names, mut needed) = (Vec::new(), 0);
         let (mut listed, keeps_names) = (item.aliases.iter().flatten(), self.mode == RenameMode::Aliases);

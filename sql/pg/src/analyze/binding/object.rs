@@ -308,11 +308,16 @@ impl Binder<'_> {
         if !path.contains(&PG_CATALOG) {
             path.insert(0, PG_CATALOG);
         }
-        let (first, missing_error) = (oids::of_object(INLINE_CODE).start + 1, || Error::internal("a bound object has gone"));
+        let (first, missing_error) =
+            (oids::of_object(INLINE_CODE).start + 1, || Error::internal("a bound object has gone"));
         let oid = match &self.tree {
             Node::RuleStmt(_) => {
-                let new_rule =
-                    self.new.catalog().rules().find(|rule| object_of(rule.oid) == Some(self.id)).ok_or_else(missing_error)?;
+                let new_rule = self
+                    .new
+                    .catalog()
+                    .rules()
+                    .find(|rule| object_of(rule.oid) == Some(self.id))
+                    .ok_or_else(missing_error)?;
                 let (relation, event, instead, qualified) =
                     (new_rule.relation, new_rule.event, new_rule.instead, new_rule.qualified);
                 let copy = NewRule { name: new_rule.name.clone(), relation, event, instead, qualified, text, path };
@@ -324,9 +329,10 @@ impl Binder<'_> {
                 let (name, body) =
                     (crate::parse::parsed::name_of(&create.funcname).1, Some(FunctionBody { text, path }));
                 catalog.to_mut().set_next_oid(first);
-                catalog
-                    .to_mut()
-                    .create_function(Function { name, namespace: 0, body, ..function.ok_or_else(missing_error)?.clone() }, &[])?
+                catalog.to_mut().create_function(
+                    Function { name, namespace: 0, body, ..function.ok_or_else(missing_error)?.clone() },
+                    &[],
+                )?
             }
             _ => 0,
         };

@@ -48,7 +48,8 @@ fn parameters(function: &ProcRow, count: usize, names: &[String], is_variadic: b
     }
     let is_input = |at: &usize| function.argmodes.is_none_or(|modes| !matches!(modes.get(*at), Some(b'o' | b't')));
     let all_names = function.argnames.unwrap_or_default();
-    let named_positions = names.iter().map(|name| (0..all_names.len()).filter(is_input).position(|at| all_names[at] == name));
+    let named_positions =
+        names.iter().map(|name| (0..all_names.len()).filter(is_input).position(|at| all_names[at] == name));
     let places = (0..count.checked_sub(names.len())?).map(Some).chain(named_positions).collect::<Option<Vec<_>>>()?;
     let required = declared.len().saturating_sub(usize::from(function.nargdefaults.unsigned_abs()));
     (0..required).all(|at| places.contains(&at)).then_some(())?;
@@ -58,7 +59,11 @@ fn parameters(function: &ProcRow, count: usize, names: &[String], is_variadic: b
 /// Keeps the overloads with the most arguments for which `is_good(argument, parameter)` holds.
 fn keep_best(overloads: &mut Vec<&[u32]>, arguments: &[u32], is_good: impl Fn(u32, u32) -> bool) {
     let score = |overload: &[u32]| {
-        arguments.iter().zip(overload).filter(|(argument_type, to)| **argument_type != UNKNOWN && is_good(**argument_type, **to)).count()
+        arguments
+            .iter()
+            .zip(overload)
+            .filter(|(argument_type, to)| **argument_type != UNKNOWN && is_good(**argument_type, **to))
+            .count()
     };
     let best = overloads.iter().map(|overload| score(overload)).max();
     overloads.retain(|overload| Some(score(overload)) == best);
@@ -81,7 +86,8 @@ fn keep_fitting_literals(overloads: &mut Vec<&[u32]>, arguments: &[u32]) {
 }
 
 fn ambiguous(call: &Call, arguments: &[u32], is_operator: bool) -> Error {
-    let (name, names) = (call.name.join("."), Vec::from_iter(arguments.iter().map(|argument_type| types::name(*argument_type))));
+    let (name, names) =
+        (call.name.join("."), Vec::from_iter(arguments.iter().map(|argument_type| types::name(*argument_type))));
     let (message, noun) = match &names[..] {
         [left, right] if is_operator => (format!("operator is not unique: {left} {name} {right}"), "operator"),
         [only] if is_operator => (format!("operator is not unique: {name} {only}"), "operator"),
@@ -129,7 +135,9 @@ impl<'a> CastResolver<'a> {
 
     /// Returns the conversions of a site's operands. Fails with 42725 if the casts make a call ambiguous.
     pub(super) fn conversions(&self, rule: &Rule, operands: &[u32]) -> Result<Conversions<'a>> {
-        let all_to = |to: u32, context| operands.iter().map(|argument_type| self.conversion(*argument_type, to, context)).collect();
+        let all_to = |to: u32, context| {
+            operands.iter().map(|argument_type| self.conversion(*argument_type, to, context)).collect()
+        };
         let overloads = self.overloads(rule, operands.len());
         match (rule, operands) {
             (Rule::Target(to, context), _) => Ok(all_to(*to, *context)),
@@ -155,13 +163,19 @@ impl<'a> CastResolver<'a> {
 
     /// Returns whether the arguments can be converted implicitly, by built-in or user-defined casts.
     fn fit(&self, arguments: &[u32], parameters: &[u32]) -> bool {
-        let converted = |(argument_type, to): (&u32, &u32)| self.conversion(*argument_type, *to, Context::Implicit).map_or(*argument_type, |_| *to);
+        let converted = |(argument_type, to): (&u32, &u32)| {
+            self.conversion(*argument_type, *to, Context::Implicit).map_or(*argument_type, |_| *to)
+        };
         can_coerce(&Vec::from_iter(arguments.iter().zip(parameters).map(converted)), parameters, Context::Implicit)
     }
 
     /// Returns the type that CASE or UNION gives to values of these types; 0 if they are of different categories.
     fn common_type(&self, all: &[u32]) -> u32 {
-        let known_types = Vec::from_iter(all.iter().filter(|argument_type| **argument_type != UNKNOWN).map(|argument_type| types::base(*argument_type)));
+        let known_types = Vec::from_iter(
+            all.iter()
+                .filter(|argument_type| **argument_type != UNKNOWN)
+                .map(|argument_type| types::base(*argument_type)),
+        );
         let wider = |best: u32, next: u32| {
             let is_wider = self.fit(&[best], &[next]) && !self.fit(&[next], &[best]);
             if is_wider && !types::category_preferred(best).1 { next } else { best }
@@ -186,7 +200,8 @@ impl<'a> CastResolver<'a> {
             return visible.filter_map(|row| parameters(row, count, argument_names, *is_variadic)).collect();
         }
         let visible = builtin::operators_named(name).filter(|row| schemas.contains(&row.namespace));
-        let operands = visible.map(|row| Vec::from_iter([row.left, row.right].into_iter().filter(|operand_type| *operand_type != 0)));
+        let operands = visible
+            .map(|row| Vec::from_iter([row.left, row.right].into_iter().filter(|operand_type| *operand_type != 0)));
         operands.filter(|operand| operand.len() == count.min(2)).collect()
     }
 
@@ -199,13 +214,19 @@ impl<'a> CastResolver<'a> {
         is_operator: bool,
     ) -> Result<Conversions<'a>> {
         let needed = |overload: &[u32]| -> Conversions<'a> {
-            arguments.iter().zip(overload).map(|(argument_type, to)| self.conversion(*argument_type, *to, Context::Implicit)).collect()
+            arguments
+                .iter()
+                .zip(overload)
+                .map(|(argument_type, to)| self.conversion(*argument_type, *to, Context::Implicit))
+                .collect()
         };
         let bases = Vec::from_iter(arguments.iter().map(|argument_type| types::base(*argument_type)));
         // If all typed arguments have one type, the untyped ones are tried as that type.
         let typed = BTreeSet::from_iter(bases.iter().copied().filter(|argument_type| *argument_type != UNKNOWN));
-        let alike =
-            typed.first().filter(|_| typed.len() == 1 && bases.contains(&UNKNOWN)).map(|argument_type| vec![*argument_type; bases.len()]);
+        let alike = typed
+            .first()
+            .filter(|_| typed.len() == 1 && bases.contains(&UNKNOWN))
+            .map(|argument_type| vec![*argument_type; bases.len()]);
         let is_exact =
             overloads.contains(arguments) || alike.iter().any(|overload| is_operator && overloads.contains(overload));
         let mut best =
@@ -214,7 +235,9 @@ impl<'a> CastResolver<'a> {
             return Ok(vec![None; arguments.len()]);
         }
         keep_best(&mut best, &bases, |argument_type, to| argument_type == to);
-        keep_best(&mut best, &bases, |argument_type, to| argument_type == to || types::is_preferred(types::category(argument_type), to));
+        keep_best(&mut best, &bases, |argument_type, to| {
+            argument_type == to || types::is_preferred(types::category(argument_type), to)
+        });
         keep_fitting_literals(&mut best, &bases);
         if let Some(alike) = alike.filter(|_| best.len() > 1) {
             best.retain(|overload| self.fit(&alike, overload));

@@ -102,14 +102,18 @@ fn check_binary(cast: &Cast) -> Result<()> {
     let [source, target] = both.map(|type_oid| types::row(type_oid).map(|row| (row.len, row.by_val, row.align)));
     let has_kind = |kind: u8| both.iter().any(|type_oid| types::row(*type_oid).is_some_and(|row| row.kind == kind));
     Err(match () {
-        _ if both.iter().all(|type_oid| matches!(*type_oid, oid::TEXT | oid::VARCHAR | oid::JSON | oid::XML)) => return Ok(()),
+        _ if both.iter().all(|type_oid| matches!(*type_oid, oid::TEXT | oid::VARCHAR | oid::JSON | oid::XML)) => {
+            return Ok(());
+        }
         _ if both.iter().any(|type_oid| base_type::exactly(*type_oid).is_some()) => {
             not_yet("a cast WITHOUT FUNCTION for a type of an extension")
         }
         _ if source != target => invalid("source and target data types are not physically compatible"),
         _ if has_kind(b'c') => invalid("composite data types are not binary-compatible"),
         _ if has_kind(b'e') => invalid("enum data types are not binary-compatible"),
-        _ if both.iter().any(|type_oid| types::element(*type_oid) != 0) => invalid("array data types are not binary-compatible"),
+        _ if both.iter().any(|type_oid| types::element(*type_oid) != 0) => {
+            invalid("array data types are not binary-compatible")
+        }
         _ if has_kind(b'd') => invalid("domain data types must not be marked binary-compatible"),
         _ => not_yet("a cast WITHOUT FUNCTION between types other than text, varchar, json and xml"),
     })

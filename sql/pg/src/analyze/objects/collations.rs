@@ -313,7 +313,7 @@ impl AnalyzerCatalog {
         self.collations.domains.extend(new.map(|oid| (oid, collation)));
     }
 
-    /// Returns the collation of a column of the type `of` with the COLLATE clause `name`, under the search path
+    /// Returns the collation of a column of the type `type_oid` with the COLLATE clause `name`, under the search path
     /// `schemas`. Returns `None` if the type has no collations, and fails with 42804 if there is a clause all the same.
     pub fn collation_for_column(
         &self,
@@ -341,7 +341,8 @@ impl AnalyzerCatalog {
         let (Ok(old), Ok(new)) = (before.view_collations(id, session_snapshot), new) else { return Ok(()) };
         let of_type = |type_oid: u32| self.type_collation(type_oid).map(|collation| collation.oid);
         for (at, (name, column_type, _)) in before.columns_of_view(id).into_iter().enumerate() {
-            let [from, to] = [&old, &new].map(|all| all.get(at).and_then(|column| column.collation).or(of_type(column_type)));
+            let [from, to] =
+                [&old, &new].map(|all| all.get(at).and_then(|column| column.collation).or(of_type(column_type)));
             if let (Some(from), Some(to), true) = (from, to, from != to) {
                 let (from, to) = (before.collation_name(from), self.collation_name(to));
                 let message = format!("cannot change collation of view column \"{name}\" from \"{from}\" to \"{to}\"");

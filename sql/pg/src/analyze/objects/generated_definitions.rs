@@ -136,8 +136,8 @@ impl AnalyzerCatalog {
         })
     }
 
-    /// Returns a name for the copy of a statistics object on the table `table`, which is none of `taken`, and the part
-    /// of its CREATE STATISTICS between the name and FROM.
+    /// Returns a name for the copy of a statistics object on the table `table`, which is none of `taken_names`, and the
+    /// part of its CREATE STATISTICS between the name and FROM.
     pub fn copy_of_statistics(&self, id: u32, table: &str, taken_names: &[String]) -> Result<(String, String)> {
         let missing_error = || Error::internal(format!("object {id} has gone"));
         let row = self.catalog().stat_ext(oid_of_relation(id)).ok_or_else(missing_error)?;

@@ -184,7 +184,8 @@ fn entries(catalog: &Catalog) -> BTreeMap<(bool, u32), Vec<Entry>> {
             // Attribute a constraint's comment to the constraint's table or domain. Check that the constraint still
             // exists, because the rupg library keeps comments of dropped constraints.
             PG_CONSTRAINT => {
-                let owner = catalog.constraint(subject.oid).map(|constraint| constraint.relation.max(constraint.domain));
+                let owner =
+                    catalog.constraint(subject.oid).map(|constraint| constraint.relation.max(constraint.domain));
                 owner.filter(|owner| catalog.relation(*owner).is_some() || catalog.type_by_oid(*owner).is_some())
             }
             _ => Some(subject.oid),
@@ -398,7 +399,8 @@ impl AnalyzerCatalog {
         let parsed = statements.iter().map(|text| parse(text)).collect::<Result<Vec<_>>>()?;
         // The stored statements may create the object in one schema and then move it with SET SCHEMA. If the first
         // schema has since been dropped, recreate it temporarily so that the statements can run.
-        let former = qualifiers::former_schemas(statements)?.map(|former_names| former_names.into_iter().chain(path.iter().cloned()));
+        let former = qualifiers::former_schemas(statements)?
+            .map(|former_names| former_names.into_iter().chain(path.iter().cloned()));
         let is_gone =
             |name: &String| name != "public" && name != "pg_catalog" && self.catalog().schema_by_name(name).is_none();
         let missing_schemas = BTreeSet::from_iter(former.into_iter().flatten().filter(is_gone));
@@ -406,7 +408,9 @@ impl AnalyzerCatalog {
         self.add_parsed(id, parsed.into_iter().flatten(), path)?;
         // Drop the temporarily recreated schemas again. Errors are ignored: a DROP fails if the object is still in that
         // schema, and the schema is then needed.
-        missing_schemas.iter().for_each(|schema| _ = self.make(&format!("DROP SCHEMA {}", crate::parse::parsed::quoted(schema))));
+        missing_schemas
+            .iter()
+            .for_each(|schema| _ = self.make(&format!("DROP SCHEMA {}", crate::parse::parsed::quoted(schema))));
         Ok(())
     }
 

@@ -318,7 +318,11 @@ impl<'a> NameScope<'a> {
     /// Analyses a query or a write that may read the parameters and variables in scope. With `infers_parameters`, it may
     /// have undeclared parameters. `None` if the analysis fails.
     pub(crate) fn analyze_statement(&self, statement: &Node, infers_parameters: bool) -> Option<rupg_analyze::Query> {
-        let types = self.parameters.iter().map(|parameter_type| if *parameter_type == 0 { oid::UNKNOWN } else { *parameter_type }).collect();
+        let types = self
+            .parameters
+            .iter()
+            .map(|parameter_type| if *parameter_type == 0 { oid::UNKNOWN } else { *parameter_type })
+            .collect();
         let query = rupg_analyze::analyze(statement, self.env, &Params { types, variable: infers_parameters });
         query.or_else(|_| rupg_analyze::analyze_with(statement, self.env, &Params::default(), self)).ok()
     }

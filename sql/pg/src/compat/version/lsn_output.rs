@@ -43,7 +43,9 @@ pub(crate) fn printable(type_oid: u32, value: &Value) -> (u32, Cow<'_, Value>) {
 /// Returns `None` if they contain no `pg_lsn`.
 pub(crate) fn printable_arguments(types: &[u32], arguments: &[Value]) -> Option<(Vec<u32>, Vec<Value>)> {
     let typed = || types.iter().zip(arguments);
-    let changed = typed().map(|(value_type, value)| printable(*value_type, value)).map(|(value_type, value)| (value_type, value.into_owned()));
+    let changed = typed()
+        .map(|(value_type, value)| printable(*value_type, value))
+        .map(|(value_type, value)| (value_type, value.into_owned()));
     typed().any(|(value_type, value)| contains(*value_type, value)).then(|| changed.unzip())
 }
 
@@ -90,9 +92,11 @@ fn substitute(type_oid: u32, value: &mut Value) -> u32 {
                 return oid::TEXT_ARRAY;
             }
         }
-        Value::Record(row) => {
-            row.types.iter_mut().zip(&mut row.values).for_each(|(field_type, field)| *field_type = substitute(*field_type, field))
-        }
+        Value::Record(row) => row
+            .types
+            .iter_mut()
+            .zip(&mut row.values)
+            .for_each(|(field_type, field)| *field_type = substitute(*field_type, field)),
         _ => {}
     }
     type_oid

@@ -122,6 +122,8 @@ pub(crate) fn sendable(type_oid: u32, value: &Value) -> Result<Cow<'_, Value>> {
         return Ok(Cow::Borrowed(value));
     }
     let mut value = value.clone();
-    change_each(type_oid, &mut value, &|base, text| Ok(Some(Value::Bytea((base.send)(text)?))), |field_type| field_type)?;
+    change_each(type_oid, &mut value, &|base, text| Ok(Some(Value::Bytea((base.send)(text)?))), |field_type| {
+        field_type
+    })?;
     Ok(Cow::Owned(value))
 }

@@ -118,21 +118,26 @@ pub(crate) fn operators(catalog: &Catalog) -> Vec<TypeOperator> {
             "hstore" => 2,
             _ => COMPARISONS.len(),
         };
-        let compared = COMPARISONS[..count].iter().map(|(name, end)| (*name, format!("{}_{end}", installed_type.name), installed_type.oid));
+        let compared = COMPARISONS[..count]
+            .iter()
+            .map(|(name, end)| (*name, format!("{}_{end}", installed_type.name), installed_type.oid));
         let mut operators = Vec::from_iter(compared);
         if installed_type.name == "citext" {
-            for (names, right) in
-                [(&PATTERN_COMPARISONS[..], installed_type.oid), (&MATCHES[..], installed_type.oid), (&MATCHES[..], oid::TEXT)]
-            {
+            for (names, right) in [
+                (&PATTERN_COMPARISONS[..], installed_type.oid),
+                (&MATCHES[..], installed_type.oid),
+                (&MATCHES[..], oid::TEXT),
+            ] {
                 operators.extend(names.iter().map(|(name, function)| (*name, (*function).to_owned(), right)));
             }
         }
-        let operators =
-            Vec::from_iter((installed_type.oid + FIRST_OPERATOR..).zip(operators).filter_map(|(oid, (name, function, right))| {
+        let operators = Vec::from_iter((installed_type.oid + FIRST_OPERATOR..).zip(operators).filter_map(
+            |(oid, (name, function, right))| {
                 let like =
                     builtin::operators_named(name).find(|row| (row.left, row.right) == (oid::TEXT, oid::TEXT))?;
                 Some((oid, like, function, right))
-            }));
+            },
+        ));
         all.extend(operators.iter().map(|(oid, like, name, right)| {
             let partner =
                 |partner_oid: u32| operators.iter().find(|other| (other.1.oid, other.3) == (partner_oid, *right));

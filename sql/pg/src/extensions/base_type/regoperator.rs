@@ -15,7 +15,8 @@ use super::{
 };
 use crate::oids::object_of;
 
-/// Corrects `parsed`, the rupg library's result for the input `text` of the type `of`: `regoperator` or `regoper`.
+/// Corrects `parsed`, the rupg library's result for the input `text` of the type `type_oid`: `regoperator` or
+/// `regoper`.
 pub(crate) fn input(type_oid: u32, text: &str, parsed: Result<Value>, session: &dyn Session) -> Result<Value> {
     let Some(catalog) = session.catalog().filter(|catalog| installed(catalog).next().is_some()) else { return parsed };
     let is_final = match &parsed {
@@ -25,7 +26,9 @@ pub(crate) fn input(type_oid: u32, text: &str, parsed: Result<Value>, session: &
     let (name, operands) = match signature(text, session) {
         _ if is_final => return parsed,
         _ if type_oid == oid::REGOPER => (text, None),
-        Some((name, operands)) if operands.iter().any(|operand_type| exactly(*operand_type).is_some()) => (name, Some(operands)),
+        Some((name, operands)) if operands.iter().any(|operand_type| exactly(*operand_type).is_some()) => {
+            (name, Some(operands))
+        }
         _ => return parsed,
     };
     let parts = rupg_types::qualified_name_list(name).unwrap_or_default();
@@ -49,7 +52,7 @@ pub(crate) fn input(type_oid: u32, text: &str, parsed: Result<Value>, session: &
     }
 }
 
-/// Returns the text form of a value of the type `of`, or `None` if that of the rupg library is right.
+/// Returns the text form of a value of the type `type_oid`, or `None` if that of the rupg library is right.
 pub(crate) fn output(type_oid: u32, operator: u32, session: &dyn Session) -> Option<String> {
     let catalog = session.catalog().filter(|_| object_of(operator).is_some())?;
     let text = |type_oid: u32, object: u32| rupg_func::to_text(type_oid, &Value::Oid(object), session).ok();
@@ -68,7 +71,8 @@ pub(crate) fn output(type_oid: u32, operator: u32, session: &dyn Session) -> Opt
             (if is_visible { name.to_owned() } else { qualified }, member.operands)
         }
     };
-    let [left, right] = operands.map(|operand_type| if operand_type == 0 { Some("NONE".to_owned()) } else { text(oid::REGTYPE, operand_type) });
+    let [left, right] = operands
+        .map(|operand_type| if operand_type == 0 { Some("NONE".to_owned()) } else { text(oid::REGTYPE, operand_type) });
     Some(format!("{name}({},{})", left?, right?))
 }
 

@@ -69,7 +69,7 @@ fn remove_marks(expr: &mut Expr) {
     });
 }
 
-/// Returns the oid of `citext` if `of` is that type, an array of it, or a domain over either.
+/// Returns the oid of `citext` if `type_oid` is that type, an array of it, or a domain over either.
 fn text_type(type_oid: u32) -> Option<u32> {
     within(type_oid).filter(|(_, base)| base.is_text).map(|(oid, _)| oid)
 }
@@ -186,7 +186,9 @@ impl RetypePass<'_> {
     /// is where some branch yields `citext`, and no branch yields an explicitly typed `text`.
     fn set_operation(&mut self, query: &mut Query) {
         let Some(op) = &mut query.set_op else { return };
-        for (at, (plain, _)) in op.columns.clone().into_iter().enumerate().filter(|(_, (column_type, _))| is_plain(*column_type)) {
+        for (at, (plain, _)) in
+            op.columns.clone().into_iter().enumerate().filter(|(_, (column_type, _))| is_plain(*column_type))
+        {
             let members = query.relations.iter_mut().filter_map(|relation| relation.subquery.as_mut());
             let targets = members.filter_map(|member| member.targets.get_mut(at));
             let mut exprs: Vec<&mut Expr> = targets.map(|target| &mut target.expr).collect();
@@ -214,7 +216,9 @@ impl RetypePass<'_> {
         for part in [&op.left, &op.right] {
             part.each_leaf(&mut |at| members.extend(&relations[at].subquery));
         }
-        for (at, (column_type, _)) in op.columns.iter_mut().enumerate().filter(|(_, (column_type, _))| is_plain(*column_type)) {
+        for (at, (column_type, _)) in
+            op.columns.iter_mut().enumerate().filter(|(_, (column_type, _))| is_plain(*column_type))
+        {
             let member_targets = members.iter().filter_map(|member| member.targets.get(at));
             let typed = member_targets.map(|target| target.expr.strip_implicit()).filter(|expr| !self.is_untyped(expr));
             if let Some([citext, ..]) = typed.map(|expr| text_type(expr.ty)).collect::<Option<Vec<_>>>().as_deref() {
@@ -360,7 +364,8 @@ impl RetypePass<'_> {
         }
         if let Some(overload) = self.overload(row, args, citext) {
             *function = overload.oid;
-            let citext_arguments = args.iter_mut().zip(overload.argtypes).filter(|(_, declared_type)| **declared_type == citext);
+            let citext_arguments =
+                args.iter_mut().zip(overload.argtypes).filter(|(_, declared_type)| **declared_type == citext);
             citext_arguments.for_each(|(argument, _)| convert(argument, citext));
             return text_type(overload.rettype);
         }

@@ -69,7 +69,7 @@ impl Function {
         oids::of_object(MAX_OBJECTS - 2).start + self as u32
     }
 
-    /// Builds a call of this function with the result type `gives`.
+    /// Builds a call of this function with the result type `result_type`.
     pub(super) fn call(self, args: Vec<Expr>, result_type: u32) -> Expr {
         let call = Func { oid: self.oid(), args, form: FuncForm::Call, variadic: false, retset: false };
         Expr::new(ExprKind::Func(call), result_type)
@@ -96,8 +96,8 @@ fn value_at(arguments: &[Value], at: usize) -> Value {
     arguments.get(at).cloned().unwrap_or(Value::Null)
 }
 
-/// Returns the type by which values of the type `of` are sorted: `text` for an extension-defined type, `text[]` for an
-/// array of one, and otherwise `of` itself.
+/// Returns the type by which values of the type `type_oid` are sorted: `text` for an extension-defined type, `text[]`
+/// for an array of one, and otherwise `type_oid` itself.
 pub(super) fn key_type(type_oid: u32) -> u32 {
     within(type_oid).map_or(type_oid, |_| if element(type_oid).is_some() { oid::TEXT_ARRAY } else { oid::TEXT })
 }
@@ -117,7 +117,8 @@ fn order(call: &Call<'_>, arguments: &[Value], left: usize, right: usize) -> Res
 
 /// Returns the cast from the type `from` to the type `to`, if either is an extension type that defines this cast.
 pub(super) fn declared_cast(from: u32, to: u32) -> Option<&'static Cast> {
-    let among = |casts: &'static [Cast], other| casts.iter().find(|(cast_type, _)| *cast_type == rupg_func::base_type(other));
+    let among =
+        |casts: &'static [Cast], other| casts.iter().find(|(cast_type, _)| *cast_type == rupg_func::base_type(other));
     below(to).and_then(|(_, base)| among(base.casts_from, from)).or_else(|| among(below(from)?.1.casts_to, to))
 }
 
@@ -130,8 +131,8 @@ fn cast(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     }
 }
 
-/// Returns the type that a value of type `of` has after [`Function::Json`]. An extension type with a cast to `json`
-/// becomes `json`, and an array of it `json[]`. Other types are unchanged.
+/// Returns the type that a value of type `type_oid` has after [`Function::Json`]. An extension type with a cast to
+/// `json` becomes `json`, and an array of it `json[]`. Other types are unchanged.
 pub(super) fn json_type(type_oid: u32) -> u32 {
     let cast = within(type_oid).and_then(|(base, _)| declared_cast(base, oid::JSON));
     cast.map_or(type_oid, |_| if element(type_oid).is_some() { oid::JSON_ARRAY } else { oid::JSON })
@@ -141,7 +142,8 @@ fn json(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     with_json_casts(type_at(call, 0), value_at(arguments, 0)).map(|(_, value)| value)
 }
 
-/// Applies the casts of extensions' types to `json` within a value of the type `of`. Returns the new type and value.
+/// Applies the casts of extensions' types to `json` within a value of the type `type_oid`. Returns the new type and
+/// value.
 pub(crate) fn with_json_casts(type_oid: u32, mut value: Value) -> Result<(u32, Value)> {
     let cast = |base: &BaseType, text: &str| {
         base.casts_to.iter().find(|(to, _)| *to == oid::JSON).map(|(_, cast)| cast(&Value::text(text))).transpose()

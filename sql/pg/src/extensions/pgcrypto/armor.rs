@@ -18,7 +18,7 @@ fn checksum(data: &[u8]) -> [u8; 3] {
     [high, middle, low]
 }
 
-/// Returns the validated keys or values of armor headers. `what` is "key" or "value".
+/// Returns the validated keys or values of armor headers. `description` is "key" or "value".
 fn header_parts<'a>(parts: Option<&'a Value>, description: &str) -> Result<Vec<&'a str>> {
     let Some(Value::Array(parts)) = parts else { return Ok(Vec::new()) };
     if parts.dims.len() > 1 {

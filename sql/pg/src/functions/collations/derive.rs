@@ -326,7 +326,8 @@ impl<'a> CollationPass<'a> {
             if matches!(column.strength, CollationState::None)
                 == matches!(computed_collation.strength, CollationState::None)
             {
-                *column = if has_rows(column_type) || column.collation().is_some() { computed_collation } else { *column };
+                *column =
+                    if has_rows(column_type) || column.collation().is_some() { computed_collation } else { *column };
             }
         }
         Ok(columns)

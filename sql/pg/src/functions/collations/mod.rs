@@ -186,8 +186,8 @@ pub(crate) fn collator_of_type(type_oid: u32, names: &AnalyzerCatalog) -> Option
     CollationPass::new(names, None, &[]).of_type(type_oid).collator()
 }
 
-/// Applies the collations of a CHECK constraint of a domain whose values have the collation `own`. An error is put off
-/// until the constraint is checked.
+/// Applies the collations of a CHECK constraint of a domain whose values have the collation `collation`. An error is
+/// put off until the constraint is checked.
 pub(crate) fn put_into_check(check: &mut Expr, collation: Option<Collation>, names: &AnalyzerCatalog) {
     if let Err(error) = CollationPass::new(names, None, &[]).over_value(check, collation) {
         *check = failing(Expr::new(ExprKind::Const(Value::Bool(true)), oid::BOOL), &error);

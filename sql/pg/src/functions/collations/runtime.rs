@@ -55,7 +55,7 @@ pub(crate) fn body(function: u32) -> Option<Implementation> {
     FUNCTIONS.get(function.checked_sub(KEY_FUNCTION)? as usize).map(|(_, _, body)| *body)
 }
 
-/// Returns a faster implementation of a function that runs for each row, if its first argument has the type `of`.
+/// Returns a faster implementation of a function that runs for each row, if its first argument has the type `type_oid`.
 pub(crate) fn fast_path(function: u32, type_oid: u32) -> Option<FastImplementation> {
     match (function.checked_sub(OWN_FUNCTIONS)?, type_oid) {
         (KEY_FUNCTION, oid::TEXT | oid::VARCHAR) => {

@@ -81,7 +81,10 @@ fn with_simple(name: &str, result: u32, call: &Call<'_>, arguments: &[Value]) ->
     let document = call.args.iter().find(|argument_type| **argument_type != oid::REGCONFIG);
     let form = builtin::procs_named(name).find(|row| {
         (row.argtypes.len(), row.argtypes.first(), row.rettype) == (arguments.len() + 1, Some(&oid::REGCONFIG), result)
-            && row.argtypes.get(1) == document.filter(|argument_type| matches!(**argument_type, oid::JSON | oid::JSONB)).or(Some(&oid::TEXT))
+            && row.argtypes.get(1)
+                == document
+                    .filter(|argument_type| matches!(**argument_type, oid::JSON | oid::JSONB))
+                    .or(Some(&oid::TEXT))
     });
     built_in(form.map_or(0, |row| row.oid), call, &[&[Value::Oid(SIMPLE)][..], arguments].concat())
 }

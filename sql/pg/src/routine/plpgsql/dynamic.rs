@@ -279,7 +279,13 @@ fn prepared_statement(frame: &Frame<'_>, statement: &ExecuteStmt, text: &str) ->
     let arguments = rupg_analyze::execute_params(&statement.params, &types, &*runtime)?;
     let arguments = PreparedStatement::new(Statement::of_function(arguments, &Authorship::User, &runtime)?, &runtime)?;
     let values = frame.run(&arguments, &[], None)?.pop().unwrap_or_default();
-    query(frame, &parsed, &Vec::from_iter(values.into_iter().zip(types).map(|(value, argument_type)| TypedValue::new(value, argument_type))))
+    query(
+        frame,
+        &parsed,
+        &Vec::from_iter(
+            values.into_iter().zip(types).map(|(value, argument_type)| TypedValue::new(value, argument_type)),
+        ),
+    )
 }
 
 /// Returns the query within a utility statement, preceded by blanks so that it keeps its offset in `text`. Returns

@@ -90,7 +90,12 @@ pub(super) fn function(
     let function = CompiledFunction::of(frame, known_function, types, result_type, collation, None)?;
     let mut call = FunctionCall::new(frame, &function, CallResult::of_function(frame, &function, list)?);
     let outputs = function.outputs.iter().map(|id| (*id, Value::Null, oid::RECORD));
-    let inputs = function.inputs.iter().zip(arguments).zip(types).map(|((id, value), argument_type)| (*id, value.clone(), *argument_type));
+    let inputs = function
+        .inputs
+        .iter()
+        .zip(arguments)
+        .zip(types)
+        .map(|((id, value), argument_type)| (*id, value.clone(), *argument_type));
     for (id, value, value_type) in outputs.chain(inputs) {
         let declared = function.program.variables[id].data_type;
         match declared.class {

@@ -487,7 +487,7 @@ impl FunctionCall<'_, '_> {
         Ok(value)
     }
 
-    /// Computes an expression as the integer type `of`, if the shortcut for integers can.
+    /// Computes an expression as the integer type `type_oid`, if the shortcut for integers can.
     #[inline]
     pub(super) fn integer_of(&self, bound: &BoundQuery, type_oid: u32) -> Option<Value> {
         let arithmetic = bound.arithmetic.as_ref().filter(|_| !matches!(bound.simple, Some((_, oid::BOOL, _))))?;

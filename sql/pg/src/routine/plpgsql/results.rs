@@ -31,7 +31,7 @@ const MAX_KEPT_BYTES: usize = 4 << 20;
 pub(in crate::routine) struct ResultSet {
     buffered: VecDeque<Value>,
     bytes: usize,
-    /// The values behind `kept`. `None` without a session, and for a function that returns no set.
+    /// The values behind `buffered`. `None` without a session, and for a function that returns no set.
     rest: Option<Box<dyn ValueStore>>,
 }
 

@@ -70,7 +70,7 @@ impl RowShape {
         RowShape::collated(oid::RECORD, fields, collations)
     }
 
-    /// Returns the shape of the row type `of`, whose fields are the columns of `relation`.
+    /// Returns the shape of the row type `type_oid`, whose fields are the columns of `relation`.
     pub(super) fn of_relation(frame: &Frame<'_>, type_oid: u32, relation: u32, fields: Vec<Field>) -> Rc<Self> {
         let view = frame.view();
         let collation = |(at, field): (usize, &Field)| view.names.column_collation((relation, at), field.oid);
@@ -90,7 +90,7 @@ impl RowShape {
         Ok(RowShape::new(oid::RECORD, table.columns.iter().map(field).collect()))
     }
 
-    /// Returns the shape of a row of the type `of`. Fields without a name are `f1`, `f2` and so on.
+    /// Returns the shape of a row of the type `type_oid`. Fields without a name are `f1`, `f2` and so on.
     pub(super) fn of_row(frame: &Frame<'_>, type_oid: u32, row: &Record) -> Result<Rc<Self>> {
         let named_shape = if type_oid == oid::RECORD { None } else { Some(RowShape::of_type(frame, type_oid)?) };
         if let Some(named_shape) = named_shape.filter(|named_shape| named_shape.fields.len() == row.values.len()) {

@@ -171,7 +171,8 @@ impl FunctionCall<'_, '_> {
                 self.store_element(id, index, value)
             }
             path => {
-                if let (Some(Step::Field(name)), true) = (path.first(), self.shapes[id].is_some() || variable_type == oid::RECORD)
+                if let (Some(Step::Field(name)), true) =
+                    (path.first(), self.shapes[id].is_some() || variable_type == oid::RECORD)
                 {
                     self.field(id, name)?;
                 }

@@ -282,9 +282,10 @@ impl IndexCodec {
             let holds = match comparison {
                 Comparison::Equal => one.group == other.group,
                 Comparison::NotEqual => comparisons.digest_at(one, at) != comparisons.digest_at(other, at),
-                Comparison::Other { operator, .. } => {
-                    operator.holds(&[values::value(&one.values[at], *column_type)?, values::value(&other.values[at], *column_type)?])?
-                }
+                Comparison::Other { operator, .. } => operator.holds(&[
+                    values::value(&one.values[at], *column_type)?,
+                    values::value(&other.values[at], *column_type)?,
+                ])?,
             };
             if !holds {
                 return Ok(false);

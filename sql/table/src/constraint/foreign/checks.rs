@@ -29,8 +29,8 @@ impl ConstraintEnforcer<'_> {
         let Some(parent) = self.state.catalog.by_id(key.parent) else { return Ok(()) };
         parent.check_collator_versions()?;
         let encodings = encodings_of(parent, &key.referenced);
-        // Look up equal foreign key values only once: `wanted` holds the distinct ones. Each entry of `rows` has the
-        // position of its values in `wanted`, or `None` if no parent row can have them.
+        // Look up equal foreign key values only once: `searched` holds the distinct ones. Each entry of `rows` has the
+        // position of its values in `searched`, or `None` if no parent row can have them.
         let (mut searched, mut positions, mut rows) = (Vec::new(), BTreeMap::new(), Vec::with_capacity(events.len()));
         for event in events {
             if let EventKind::Reference { row_key, values } = &event.kind
@@ -116,8 +116,9 @@ impl ConstraintEnforcer<'_> {
             }
         }
         let removed = old.iter().zip(is_back).filter(|(_, is_back)| !is_back);
-        let child_keys =
-            removed.filter_map(|(old, _)| self.of_children(child, key, old).transpose()).collect::<SqlResult<Vec<_>>>()?;
+        let child_keys = removed
+            .filter_map(|(old, _)| self.of_children(child, key, old).transpose())
+            .collect::<SqlResult<Vec<_>>>()?;
         let Some(row) = self.children(child, key, &child_keys)?.any(&self.state.locking).await? else { return Ok(()) };
         let values = parent_values(child, self.parent(key)?, key, &at(&row, &key.columns))?;
         let (child, key) = catalog.declared_key(child, key);

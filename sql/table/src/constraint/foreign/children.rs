@@ -186,7 +186,7 @@ impl ConstraintEnforcer<'_> {
         self.children(child, key, &child_keys.collect::<SqlResult<Vec<_>>>()?)
     }
 
-    /// Starts a scan for the rows of `child` that have one of the `wanted` values in the columns of `key`.
+    /// Starts a scan for the rows of `child` that have one of the `child_keys` values in the columns of `key`.
     pub(super) fn children<'k>(
         &self,
         child: &Table,

@@ -39,7 +39,9 @@ impl ParentLookup {
                 (codec.form().clone(), Some(codec))
             }
         };
-        let place = |(at, _): &(usize, _)| key.referenced.iter().position(|candidate| candidate == at).ok_or_else(lost_index_error);
+        let place = |(at, _): &(usize, _)| {
+            key.referenced.iter().position(|candidate| candidate == at).ok_or_else(lost_index_error)
+        };
         let order = form.columns().iter().map(place).collect::<SqlResult<Vec<usize>>>()?;
         Ok(ParentLookup { form, index, order })
     }
