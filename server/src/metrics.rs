@@ -44,7 +44,7 @@ fn render(scrape: Scrape, server: &Server) -> String {
         collected(&scrape, &counts);
     }
     if let Some(counts) = server.node.past_reads() {
-        past(&scrape, counts);
+        past_read_counters(&scrape, counts);
     }
     let mut families = scrape.0.gather();
     families.extend(server.sql_listener.counters().statement_seconds.collect());
@@ -238,7 +238,7 @@ fn collected(scrape: &Scrape, counts: &node::gc::GcCounts) {
     scrape.counter("gc_sweeps_total", "Walks over a region for old versions.", load(&counts.sweeps));
 }
 
-fn past(scrape: &Scrape, counts: &kv::FollowerReads) {
+fn past_read_counters(scrape: &Scrape, counts: &kv::FollowerReads) {
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     let values = [
         (vec!["served"], load(&counts.served)),

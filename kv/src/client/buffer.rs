@@ -245,7 +245,7 @@ impl Buffer {
 
     /// Returns the write generations that savepoints or readers still refer to, sorted.
     pub(crate) fn marks(&self) -> Vec<u64> {
-        self.marks.held()
+        self.marks.live_generations()
     }
 
     /// Returns the generation (sequence number) of the next write. It is above the generations of all existing
@@ -445,7 +445,7 @@ impl Buffer {
         {
             lineage.get_or_insert_default().origin = Some(origin);
         }
-        let viewed = old.map(|old| old.seen_by(&self.views.held())).unwrap_or_default();
+        let viewed = old.map(|old| old.seen_by(&self.views.live_generations())).unwrap_or_default();
         let new = BufferedWrite { generation: self.marks.next(), write, viewed, lineage, is_covered };
         self.bytes += key_bytes + new.bytes();
         let undone = (!self.savepoints.is_empty()).then(|| entry.key().clone());

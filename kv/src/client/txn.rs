@@ -264,15 +264,15 @@ impl Txn {
     /// Creates a read-write transaction. `known_reads` must be the result of a `Client::known_reads` call made before
     /// `start_ts` was requested. The commit needs it to be ordered after latest-version reads (`newest.rs`).
     pub(crate) fn new(client: Client, start_ts: Timestamp, known_reads: Arc<KnownReads>) -> Self {
-        Self::begun(client, start_ts, Some(known_reads), ReadSource::Leader)
+        Self::with_start_ts(client, start_ts, Some(known_reads), ReadSource::Leader)
     }
 
     /// Creates a read-only transaction at a past timestamp.
     pub(crate) fn reading(client: Client, start_ts: Timestamp, from: ReadSource) -> Self {
-        Self::begun(client, start_ts, None, from)
+        Self::with_start_ts(client, start_ts, None, from)
     }
 
-    fn begun(client: Client, start_ts: Timestamp, writes: Option<Arc<KnownReads>>, from: ReadSource) -> Self {
+    fn with_start_ts(client: Client, start_ts: Timestamp, writes: Option<Arc<KnownReads>>, from: ReadSource) -> Self {
         let begun = client.inner.clock.now();
         let (renewed, state) = (AtomicBool::new(false), Mutex::default());
         let in_use = client.inner.in_use.begin(start_ts);

@@ -64,7 +64,7 @@ impl UndoMarks {
     }
 
     /// Returns the generations of all live `UndoMark`s, sorted.
-    pub(crate) fn held(&self) -> Vec<u64> {
+    pub(crate) fn live_generations(&self) -> Vec<u64> {
         self.generations.lock().keys().copied().collect()
     }
 

@@ -407,7 +407,7 @@ impl Heartbeat {
 
     /// Destroys a local replica that PD knows to be no longer a member of its region. It feeds the store the same "you
     /// were removed" message that another replica would send.
-    fn leave(&self, removed_region: wire::Region) {
+    fn destroy_removed_replica(&self, removed_region: wire::Region) {
         let replica = self.store.status(RegionId(removed_region.id));
         let (Some(replica), Some(from)) = (replica, removed_region.peers.first().copied()) else { return };
         let to = Some(replica.view.peer.into());
@@ -428,7 +428,7 @@ impl Heartbeat {
     /// regions. Also updates the known peers of PD's region and the stores' addresses.
     async fn handle_response(&self, answer: HeartbeatResponse, full: bool) {
         self.steps.begin(answer.steps);
-        answer.gone.into_iter().for_each(|region| self.leave(region));
+        answer.gone.into_iter().for_each(|region| self.destroy_removed_replica(region));
         let region = answer.pd_region.and_then(|r| Some((proto::Region::try_from(r.clone()).ok()?, r)));
         if let Some((region, message)) = region
             && self.pd.set_pd_region(&region)

@@ -116,7 +116,7 @@ impl PdRole {
         let mut leadership = self.leadership.clone();
         loop {
             let now = *leadership.borrow_and_update();
-            self.follow(now).await;
+            self.track_leadership(now).await;
             let next = std::pin::pin!(leadership.changed());
             let woken = select(next, self.clock.sleep(self.pause(now))).await;
             if now.leader.is_some_and(|leader| leader.store != self.store.store()) {
@@ -140,7 +140,7 @@ impl PdRole {
         }
     }
 
-    async fn follow(&self, seen: Leadership) {
+    async fn track_leadership(&self, seen: Leadership) {
         let current = self.running.read().clone();
         if let Some(service) = current {
             if seen.serves && service.term() == seen.term && !service.has_failed() {

@@ -543,7 +543,7 @@ impl StoreHandle {
     /// Returns the error for a request to a region that has no replica here. If the region was merged into a local one,
     /// the error points the client to that region. Otherwise it is RegionNotFound.
     fn not_here(&self, region: RegionId) -> RegionError {
-        match self.shared.replicas.heir(region) {
+        match self.shared.replicas.surviving_replica(region) {
             Some(heir) => heir.view().epoch_mismatch(),
             None => RegionError::region_not_found(region),
         }

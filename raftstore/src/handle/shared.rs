@@ -261,7 +261,7 @@ impl Replicas {
     }
 
     /// Returns the local replica of the region that `region` was merged into, following chains of merges.
-    pub(crate) fn heir(&self, mut region: RegionId) -> Option<Arc<ReplicaShared>> {
+    pub(crate) fn surviving_replica(&self, mut region: RegionId) -> Option<Arc<ReplicaShared>> {
         let heirs = self.heirs.lock();
         while let Some(heir) = heirs.get(&region) {
             region = *heir;

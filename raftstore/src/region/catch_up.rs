@@ -203,7 +203,7 @@ impl Replica {
 
     /// Returns the index up to which this leader allows the Raft log to be truncated. That is normally the lowest index
     /// that all peers have. It is higher if the log has grown too large to keep for a lagging peer.
-    pub(super) fn dispensable(&self) -> LogIndex {
+    pub(super) fn truncatable_index(&self) -> LogIndex {
         let progress = self.node.raft.prs();
         let least = |active_only: bool| {
             let counts = |id: u64, active: bool| !active_only || active || id == self.peer.id.0;
@@ -248,7 +248,7 @@ impl Replica {
     /// itself at once, must also wait until its entries are persisted, or raft-rs panics.
     pub(super) fn may_stand(&self) -> bool {
         let log = &self.node.raft.raft_log;
-        let durable = !self.alone() || log.last_index() == log.persisted;
+        let durable = !self.is_sole_voter() || log.last_index() == log.persisted;
         (!self.snapshots.incoming() && durable) || self.node.raft.state == StateRole::Leader
     }
 }

@@ -45,7 +45,7 @@ impl Hibernation {
     }
 
     /// Records that a message from the leader has arrived, so that `quiet_since` no longer applies.
-    pub(super) fn heard(&mut self) {
+    pub(super) fn on_leader_message(&mut self) {
         self.quiet_since = None;
     }
 }

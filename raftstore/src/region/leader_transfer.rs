@@ -98,7 +98,7 @@ impl Replica {
     /// Postpones this replica's campaign, because its store is not fit to lead. If no other voter has won after
     /// one more election timeout, it campaigns anyway, so that the region can at least be read.
     pub(super) fn let_others_stand(&mut self) {
-        let (leads, alone) = (self.leads(), self.alone());
+        let (leads, alone) = (self.leads(), self.is_sole_voter());
         let raft = &mut self.node.raft;
         let due = !leads && !alone && raft.election_elapsed + 1 >= raft.randomized_election_timeout();
         if self.election.waits_for_others(due) {

@@ -90,7 +90,7 @@ impl Lease {
     }
 
     /// Returns when the leader lease ends, or `None` if this leader has no lease.
-    pub(super) fn until(&self, region: &Region, own_peer_id: PeerId, term: Term, now: Instant) -> Option<Instant> {
+    pub(super) fn expiry(&self, region: &Region, own_peer_id: PeerId, term: Term, now: Instant) -> Option<Instant> {
         if self.timeout_now_sent || self.term != term {
             return None;
         }
@@ -149,7 +149,7 @@ mod tests {
         let region = region(&[PeerRole::Voter; 3]);
         let mut lease = Lease::new(Duration::from_millis(900));
         lease.start(Term(7), at(100));
-        let until = |lease: &Lease, now| lease.until(&region, PeerId(1), Term(7), at(now));
+        let until = |lease: &Lease, now| lease.expiry(&region, PeerId(1), Term(7), at(now));
         assert_eq!(until(&lease, 200), None);
         lease.acknowledge(PeerId(2), at(50), at(210));
         assert_eq!(until(&lease, 210), None, "a stamp from before this leadership");
@@ -160,7 +160,7 @@ mod tests {
         assert_eq!(until(&lease, 280), Some(at(1100)), "an older acknowledgement changes nothing");
         lease.acknowledge(PeerId(2), at(5000), at(300));
         assert_eq!(until(&lease, 300), Some(at(1100)), "a stamp from the future is not ours");
-        assert_eq!(lease.until(&region, PeerId(1), Term(8), at(300)), None);
+        assert_eq!(lease.expiry(&region, PeerId(1), Term(8), at(300)), None);
         lease.end_for_this_term();
         assert_eq!(until(&lease, 300), None);
     }
@@ -172,9 +172,9 @@ mod tests {
         lease.start(Term(7), at(0));
         lease.acknowledge(PeerId(2), at(10), at(20));
         lease.acknowledge(PeerId(4), at(10), at(20));
-        assert_eq!(lease.until(&region, PeerId(1), Term(7), at(20)), None);
+        assert_eq!(lease.expiry(&region, PeerId(1), Term(7), at(20)), None);
         lease.acknowledge(PeerId(3), at(15), at(20));
-        assert_eq!(lease.until(&region, PeerId(1), Term(7), at(20)), Some(at(910)));
+        assert_eq!(lease.expiry(&region, PeerId(1), Term(7), at(20)), Some(at(910)));
     }
 
     #[test]

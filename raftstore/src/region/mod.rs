@@ -246,7 +246,7 @@ impl Replica {
             self.let_others_stand();
         }
         let active = self.node.tick()
-            || self.alone()
+            || self.is_sole_voter()
             || self.proposals.any()
             || self.reads.len() > 0
             || self.changes.any()
@@ -269,7 +269,7 @@ impl Replica {
     }
 
     /// Returns whether this replica is the region's only voter.
-    pub(super) fn alone(&self) -> bool {
+    pub(super) fn is_sole_voter(&self) -> bool {
         is_only_voter(&self.region, self.peer)
     }
 
@@ -310,7 +310,7 @@ impl Replica {
         }
         let current = message.term == self.node.raft.term;
         if matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot) {
-            self.hibernation.heard();
+            self.hibernation.on_leader_message();
         }
         if current {
             self.disturbed_by(envelope, kind, from.id);
@@ -320,7 +320,7 @@ impl Replica {
         let role = self.node.raft.state;
         match kind {
             MessageType::MsgHeartbeat if message.term >= self.node.raft.term => {
-                self.truncation.dispensable(LogIndex(envelope.replicated));
+                self.truncation.set_truncatable_index(LogIndex(envelope.replicated));
                 let (index, term) = (LogIndex(envelope.absorbed_index), Term(envelope.absorbed_term));
                 self.told_of_merge(Position { index, term });
             }
@@ -668,7 +668,7 @@ impl Replica {
         match kind {
             MessageType::MsgHeartbeat => {
                 message.context = lease::stamp(now, &message.context);
-                replicated = self.dispensable().0;
+                replicated = self.truncatable_index().0;
             }
             MessageType::MsgTimeoutNow if !self.config.has(Planted::TransferKeepsLease) => {
                 self.lease.end_for_this_term();
@@ -695,7 +695,7 @@ impl Replica {
 
     fn cut_log(&mut self, out: &mut Outbox) {
         if self.leads() {
-            self.truncation.dispensable(self.dispensable());
+            self.truncation.set_truncatable_index(self.truncatable_index());
         }
         let unsafe_end = self.config.has(Planted::TruncateUnsynced).then_some(self.applied.index);
         let last = self.node.store().last().index;
@@ -717,7 +717,7 @@ impl Replica {
     /// replica leads the region in `epoch` under a valid lease.
     pub(crate) fn resolves(&self, now: Instant, epoch: Epoch) -> Option<LogIndex> {
         let merging = self.refuses_reads() && !self.config.has(Planted::ResolveMerging);
-        let until = self.lease.until(&self.region, self.peer.id, self.term(), now);
+        let until = self.lease.expiry(&self.region, self.peer.id, self.term(), now);
         let alone = self.knows_all_before() && !merging && until.is_some_and(|until| now < until);
         (alone && self.region.epoch == epoch).then_some(self.applied.index)
     }
@@ -732,7 +732,7 @@ impl Replica {
     pub(crate) fn seen(&self, now: Instant) -> ReplicaObservation {
         let raft = &self.node.raft;
         let serves = self.knows_all_before() && !self.refuses_reads();
-        let until = if serves { self.lease.until(&self.region, self.peer.id, self.term(), now) } else { None };
+        let until = if serves { self.lease.expiry(&self.region, self.peer.id, self.term(), now) } else { None };
         let view = ReplicaView {
             region: self.region.clone(),
             split_off: self.changes.split_off().clone(),

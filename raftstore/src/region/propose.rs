@@ -139,7 +139,7 @@ impl Proposals {
     pub(super) fn end(&mut self, error: &RegionError, doubt: &str, replies: &mut Replies) {
         self.leadership_lost(error, 0, replies);
         for (_, entry) in std::mem::take(&mut self.in_doubt) {
-            self.settle(entry, |_| Err(ProposeError::Unknown(doubt.into())), replies);
+            self.answer_proposal(entry, |_| Err(ProposeError::Unknown(doubt.into())), replies);
         }
     }
 
@@ -147,7 +147,7 @@ impl Proposals {
     pub(super) fn refuse(&mut self, error: &RegionError, replies: &mut Replies) {
         self.leadership_lost(error, 0, replies);
         for (_, entry) in std::mem::take(&mut self.in_doubt) {
-            self.settle(entry, |_| Err(error.clone().into()), replies);
+            self.answer_proposal(entry, |_| Err(error.clone().into()), replies);
         }
     }
 
@@ -158,7 +158,7 @@ impl Proposals {
         for (_, entry) in self.in_doubt.extract_if(.., |(ticks, _)| *ticks == 0).collect::<Vec<_>>() {
             let Position { index, term } = entry.position;
             let reason = format!("leadership was lost in term {} before entry {} committed", term.0, index.0);
-            self.settle(entry, |_| Err(ProposeError::Unknown(reason.clone())), replies);
+            self.answer_proposal(entry, |_| Err(ProposeError::Unknown(reason.clone())), replies);
         }
     }
 
@@ -175,16 +175,16 @@ impl Proposals {
         for entry in settled {
             if entry.position.term == outcome.position.term {
                 assert_eq!(entry.tickets.len(), outcome.proposals.len(), "an entry is applied as it was proposed");
-                self.settle(entry, |i| outcome.proposals[i].clone().map_err(ProposeError::from), replies);
+                self.answer_proposal(entry, |i| outcome.proposals[i].clone().map_err(ProposeError::from), replies);
             } else {
                 // Another leader's entry was committed at this index, so the entry that this replica proposed never
                 // will be.
-                self.settle(entry, |_| Err(RegionError::stale_command().into()), replies);
+                self.answer_proposal(entry, |_| Err(RegionError::stale_command().into()), replies);
             }
         }
     }
 
-    fn settle(&mut self, entry: InFlight, result: impl Fn(usize) -> Result<(), ProposeError>, replies: &mut Replies) {
+    fn answer_proposal(&mut self, entry: InFlight, result: impl Fn(usize) -> Result<(), ProposeError>, replies: &mut Replies) {
         self.bytes -= entry.bytes;
         self.count -= entry.tickets.len();
         for (i, ticket) in entry.tickets.into_iter().enumerate() {

@@ -56,7 +56,7 @@ impl Truncation {
         }
     }
 
-    pub(super) fn dispensable(&mut self, index: LogIndex) {
+    pub(super) fn set_truncatable_index(&mut self, index: LogIndex) {
         self.dispensable = self.dispensable.max(index);
     }
 
@@ -136,11 +136,11 @@ mod tests {
         let last = LogIndex(9000);
         truncation.synced(LogIndex(8000));
         assert_eq!(truncation.due(last, None), None, "a peer has nothing");
-        truncation.dispensable(LogIndex(5000));
+        truncation.set_truncatable_index(LogIndex(5000));
         assert_eq!(truncation.due(last, None), Some(LogIndex(5000)));
         truncation.cut(LogIndex(5000));
-        truncation.dispensable(LogIndex(9000));
-        truncation.dispensable(LogIndex(10));
+        truncation.set_truncatable_index(LogIndex(9000));
+        truncation.set_truncatable_index(LogIndex(10));
         assert_eq!(truncation.due(last, None), Some(LogIndex(8000)), "never beyond the synced state");
         truncation.cut(LogIndex(8000));
         assert_eq!(truncation.due(last, None), None);

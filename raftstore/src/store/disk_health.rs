@@ -90,7 +90,7 @@ impl StoreCore {
     }
 
     fn room_of(&self, store: StoreId) -> DiskRoom {
-        if store == self.config.store { self.room } else { self.beats.room(store) }
+        if store == self.config.store { self.room } else { self.beats.disk_space_of(store) }
     }
 
     /// Returns whether this store is fit to lead regions: it reaches PD, and its disk has space and no damage, and does

@@ -72,7 +72,7 @@ impl StoreLiveness {
     }
 
     /// Returns how much free disk space another store last reported; `Enough` if it has not reported yet.
-    pub(super) fn room(&self, store: StoreId) -> DiskRoom {
+    pub(super) fn disk_space_of(&self, store: StoreId) -> DiskRoom {
         self.neighbours.get(&store).map_or(DiskRoom::Enough, |neighbour| neighbour.room)
     }
 
@@ -111,7 +111,7 @@ impl StoreLiveness {
     }
 
     /// Records another store's heartbeat. Returns whether that store is new or has restarted.
-    fn heard(&mut self, now: Instant, beat: wire::StoreBeat) -> bool {
+    fn on_heartbeat(&mut self, now: Instant, beat: wire::StoreBeat) -> bool {
         let (store, room) = (StoreId(beat.store_id), beat.room());
         let neighbour =
             RemoteStore { boot_id: beat.boot_id, last_heartbeat: now, silent: false, room, lacks_pd: beat.lacks_pd };
@@ -180,7 +180,7 @@ impl StoreCore {
 
     /// Handles another store's heartbeat, and wakes the affected hibernating regions if that store has restarted.
     pub(super) fn heard_beat(&mut self, now: Instant, beat: wire::StoreBeat) {
-        if self.beats.heard(now, beat) {
+        if self.beats.on_heartbeat(now, beat) {
             self.lost_store(now, StoreId(beat.store_id));
         }
     }
@@ -209,12 +209,12 @@ mod tests {
     fn silence_and_restarts_are_noticed_once() {
         let (mut beats, election) = (StoreLiveness::new(at(0)), Duration::from_millis(1000));
         let beat = |boot_id| wire::StoreBeat { store_id: 2, boot_id, ..Default::default() };
-        assert!(beats.heard(at(0), beat(7)), "it was not known");
-        assert!(!beats.heard(at(900), beat(7)) && beats.is_store_alive(StoreId(2)));
+        assert!(beats.on_heartbeat(at(0), beat(7)), "it was not known");
+        assert!(!beats.on_heartbeat(at(900), beat(7)) && beats.is_store_alive(StoreId(2)));
         assert!(beats.fallen_silent(at(1800), election).is_empty());
         assert_eq!(beats.fallen_silent(at(1900), election), [StoreId(2)]);
         assert!(beats.fallen_silent(at(2000), election).is_empty() && !beats.is_store_alive(StoreId(2)));
-        assert!(!beats.heard(at(2100), beat(7)) && beats.is_store_alive(StoreId(2)));
-        assert!(beats.heard(at(2200), beat(8)), "another process");
+        assert!(!beats.on_heartbeat(at(2100), beat(7)) && beats.is_store_alive(StoreId(2)));
+        assert!(beats.on_heartbeat(at(2200), beat(8)), "another process");
     }
 }

@@ -212,13 +212,13 @@ impl Channels {
         while let Some(page) = scan.next_page().await? {
             for (key, value) in page.rows {
                 if number_of(&key) != Some(position + news.len() as u64 + 1) {
-                    return Err(lost());
+                    return Err(lost_notifications_error());
                 }
                 news.push(decode(value).ok_or_else(damaged)?);
             }
         }
         if position + (news.len() as u64) < newest {
-            return Err(lost());
+            return Err(lost_notifications_error());
         }
         Ok(Some(news))
     }
@@ -241,7 +241,7 @@ impl Channels {
     }
 }
 
-fn lost() -> SqlError {
+fn lost_notifications_error() -> SqlError {
     SqlError::new(SqlState::OUT_OF_MEMORY, "terminating connection because notifications were lost")
         .with_detail(format!("This node did not follow for {} seconds.", KEPT.as_secs()))
         .with_hint("Connect again, LISTEN again, and look at what the notifications would have been about.")

@@ -31,7 +31,7 @@ pub async fn split_at(config: GatewayConfig, keys: Vec<Bytes>) -> SqlResult<()> 
             Ok(operators) if operators.is_empty() => return Ok(()),
             Ok(operators) => {
                 for id in operators {
-                    ended(&config, id).await?.into_iter().for_each(|reason| trouble = reason);
+                    await_operator(&config, id).await?.into_iter().for_each(|reason| trouble = reason);
                 }
             }
             Err(kv::PdError::Refused(reason)) => trouble = reason,
@@ -44,7 +44,7 @@ pub async fn split_at(config: GatewayConfig, keys: Vec<Bytes>) -> SqlResult<()> 
 }
 
 /// Waits for a PD operator (here, a region split) to end. Returns the reason if it failed.
-async fn ended(config: &GatewayConfig, id: u64) -> SqlResult<Option<String>> {
+async fn await_operator(config: &GatewayConfig, id: u64) -> SqlResult<Option<String>> {
     let mut pause = LOOK_AFTER;
     loop {
         match config.pd.operator(id).await? {

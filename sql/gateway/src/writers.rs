@@ -52,7 +52,7 @@ impl Writers {
     }
 
     /// Returns whether the wait is over: every gateway in `live` has answered, and all writers it reported have ended.
-    fn ended(&self, live: &[u64]) -> bool {
+    fn have_all_ended(&self, live: &[u64]) -> bool {
         live.iter().all(|gateway| self.open_by_gateway.get(gateway).is_some_and(BTreeSet::is_empty))
     }
 
@@ -139,7 +139,7 @@ impl Gateway {
                 let holds = |used: &&TableUse| !used.waits && matters(used);
                 writers.answered(gateway, uses.iter().filter(holds).map(|used| (used.pid, used.transaction)).collect());
             }
-            if writers.ended(&live) {
+            if writers.have_all_ended(&live) {
                 return Ok(());
             }
             if until.is_some_and(|until| clock.now() >= until) {
@@ -168,13 +168,13 @@ mod tests {
     fn only_those_are_waited_for_who_were_there_first() {
         let mut writers = Writers::default();
         writers.answered(1, BTreeSet::from([(7, 100), (8, 0)]));
-        assert!(!writers.ended(&[1, 2]));
+        assert!(!writers.have_all_ended(&[1, 2]));
         // Session 8 has got its start timestamp and is still awaited. Session 9 began later and is ignored.
         writers.answered(1, BTreeSet::from([(7, 100), (8, 200), (9, 300)]));
         writers.answered(2, BTreeSet::new());
         assert_eq!(writers.transactions(), [Timestamp(100), Timestamp(200)]);
         // The awaited transactions of sessions 7 and 8 have ended. The new transaction of session 7 is ignored.
         writers.answered(1, BTreeSet::from([(7, 400), (9, 300)]));
-        assert!(writers.ended(&[1, 2]) && writers.ended(&[1]) && !writers.ended(&[1, 3]));
+        assert!(writers.have_all_ended(&[1, 2]) && writers.have_all_ended(&[1]) && !writers.have_all_ended(&[1, 3]));
     }
 }

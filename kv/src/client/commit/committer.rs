@@ -458,13 +458,13 @@ impl Committer {
                 let settled = matches!(error, Error::Aborted);
                 let (run, lost) = (run.clone(), *lost);
                 self.locked.push(run);
-                if lost && !settled { self.ask(error, Some(commit_ts), effects) } else { self.fail(error, effects) }
+                if lost && !settled { self.request_timestamp(error, Some(commit_ts), effects) } else { self.fail(error, effects) }
             }
             Event::Deadline(reason) => {
                 let (run, lost) = (run.clone(), *lost);
                 self.locked.push(run);
                 let error = Error::Unavailable(reason);
-                if lost { self.ask(error, Some(commit_ts), effects) } else { self.fail(error, effects) }
+                if lost { self.request_timestamp(error, Some(commit_ts), effects) } else { self.fail(error, effects) }
             }
             _ => {}
         }
@@ -543,7 +543,7 @@ impl Committer {
         let pending = self.pending.values().map(|sending| &sending.run);
         let may_be_locked: usize = self.locked.iter().chain(pending).map(MutationRange::len).sum();
         if self.one_pc_lost || (self.asynchronous && may_be_locked == self.mutations.len()) {
-            return self.ask(error, None, effects);
+            return self.request_timestamp(error, None, effects);
         }
         self.abort(error, effects);
     }
@@ -559,7 +559,7 @@ impl Committer {
         self.finish(Err(error), effects);
     }
 
-    fn ask(&mut self, otherwise: Error, commit_ts: Option<Timestamp>, effects: &mut Vec<Effect>) {
+    fn request_timestamp(&mut self, otherwise: Error, commit_ts: Option<Timestamp>, effects: &mut Vec<Effect>) {
         self.phase = Phase::Asking { otherwise, commit_ts, asked: 1 };
         effects.push(Effect::AskPrimary { repeat: RetryState::default() });
     }

@@ -270,7 +270,7 @@ impl Txn {
             spilled.flush = Some(result);
         }
         let task = async move {
-            let result = match select(sender.cancellation(), hold.leave(&part).boxed()).await {
+            let result = match select(sender.cancellation(), hold.prewrite_batch(&part).boxed()).await {
                 Either::Left(_) => return,
                 Either::Right((result, _)) => result,
             };
@@ -344,7 +344,7 @@ impl Txn {
         };
         let result = match flush {
             Some(flush) => flush.await.unwrap_or(Err(Error::Aborted)),
-            None => hold.leave(&part).await,
+            None => hold.prewrite_batch(&part).await,
         };
         result.inspect_err(|_| self.rollback())?;
         let released = {
@@ -462,7 +462,7 @@ impl SpilledLocksGuard {
     }
 
     /// Prewrites a batch of a large transaction's writes at the stores. Returns once all its locks are written.
-    async fn leave(&self, part: &SpillBatch) -> Result<(), Error> {
+    async fn prewrite_batch(&self, part: &SpillBatch) -> Result<(), Error> {
         if part.number == 1 {
             // Write the primary lock first, because the other locks are resolved through it.
             let at = part.mutations.binary_search_by(|mutation| mutation.key.cmp(&self.primary)).unwrap_or(0);

@@ -32,7 +32,7 @@ pub(super) async fn run(
     let mut table = Table::new(&["region", "outcome", "epoch", "index", "records", "stores", "silent", "differences"]);
     let mut bad = 0;
     for id in crate::progress::bar("comparing replicas", ids.len(), "regions").wrap_iter(ids.iter()) {
-        let answer = ended(client, *id, patience).await?;
+        let answer = await_verification(client, *id, patience).await?;
         bad += usize::from(answer.outcome() != VerifyOutcome::Equal);
         table.row(row(*id, &answer));
     }
@@ -45,7 +45,7 @@ pub(super) async fn run(
     Ok(text)
 }
 
-async fn ended(client: &mut Client, region_id: u64, patience: WaitOptions) -> anyhow::Result<VerifyRegionResponse> {
+async fn await_verification(client: &mut Client, region_id: u64, patience: WaitOptions) -> anyhow::Result<VerifyRegionResponse> {
     ensure!(!patience.no_wait, "a comparison has no outcome before it is waited for");
     let started = SystemClock.now();
     let mut request = VerifyRegionRequest { region_id, mark: 0, wait_ms: WAIT_MS };

@@ -149,7 +149,7 @@ impl Driver {
             bail!("no transaction was committed: there is nothing to check");
         }
         let number = numbers.into_iter().max().unwrap_or(0) + 1;
-        self.look(load, number, notes).await
+        self.read_final_state(load, number, notes).await
     }
 
     /// Runs the transactions of one client (number `session_number`) until the time `until`. After a broken connection
@@ -234,7 +234,7 @@ impl Driver {
     }
 
     /// Reads the final state of the tables and records it as a transaction, retrying for up to `PATIENCE`.
-    async fn look(&self, load: &dyn Load, number: u64, notes: &HistoryRecorder) -> anyhow::Result<()> {
+    async fn read_final_state(&self, load: &dyn Load, number: u64, notes: &HistoryRecorder) -> anyhow::Result<()> {
         let since = self.now();
         loop {
             let session = self.connected().await?;

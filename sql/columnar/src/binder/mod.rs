@@ -179,15 +179,15 @@ impl Binder<'_> {
     }
 
     fn query(&mut self, query: &Query) -> SqlResult<BoundQuery> {
-        self.within(Level::default(), |binder| binder.query_here(query))
+        self.with_level(Level::default(), |binder| binder.query_here(query))
     }
 
     /// Binds a subquery in FROM, which cannot reference the other FROM items.
     fn query_in_from(&mut self, query: &Query) -> SqlResult<BoundQuery> {
-        self.within(Level { in_from: true, ..Level::default() }, |binder| binder.query_here(query))
+        self.with_level(Level { in_from: true, ..Level::default() }, |binder| binder.query_here(query))
     }
 
-    fn within<T>(&mut self, level: Level, bind: impl FnOnce(&mut Self) -> SqlResult<T>) -> SqlResult<T> {
+    fn with_level<T>(&mut self, level: Level, bind: impl FnOnce(&mut Self) -> SqlResult<T>) -> SqlResult<T> {
         self.levels.push(level);
         let bound = bind(self);
         self.levels.pop();

@@ -85,7 +85,7 @@ impl Binder<'_> {
         let mut test = test.clone();
         test.raise(1);
         let before = std::mem::replace(&mut self.sub, source.columns.clone());
-        let test = self.within(super::Level::default(), |binder| binder.scalar(&test));
+        let test = self.with_level(super::Level::default(), |binder| binder.scalar(&test));
         self.sub = before;
         Ok((source, test?.expr))
     }

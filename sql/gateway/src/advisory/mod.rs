@@ -150,10 +150,10 @@ impl SessionAdvisoryLocks {
     /// Returns whether this node's catalog lease has expired while the session held advisory locks. Other sessions may
     /// then have taken those locks.
     pub fn are_lost(&self) -> bool {
-        self.lost(&self.state.lock())
+        self.has_lost_locks(&self.state.lock())
     }
 
-    fn lost(&self, state: &State) -> bool {
+    fn has_lost_locks(&self, state: &State) -> bool {
         let is_still_held = || state.lapses == self.catalog.lapses() && self.catalog.holds();
         !state.held.is_empty() && !is_still_held() && !self.plant.has(Planted::KeepLostLocks)
     }

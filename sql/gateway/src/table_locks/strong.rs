@@ -404,7 +404,7 @@ impl TableLocks {
             if let Some(before) = before {
                 before.await;
             }
-            join_all(left.into_iter().map(|(table, holder)| this.leave(table, holder))).await;
+            join_all(left.into_iter().map(|(table, holder)| this.release_to_modes(table, holder))).await;
             drop(queues);
         };
         let leaving = leaving.boxed().shared();
@@ -414,7 +414,7 @@ impl TableLocks {
 
     /// Releases or downgrades the session's lock on a table to the modes in `holder`. Updates the stored list of lock
     /// holders, retrying until that succeeds, and then notifies all nodes.
-    async fn leave(self: &Arc<Self>, table: u32, holder: Holder) {
+    async fn release_to_modes(self: &Arc<Self>, table: u32, holder: Holder) {
         let mut pause = FIRST_PAUSE;
         loop {
             match self.try_leave(table, holder).await {

@@ -33,7 +33,7 @@ impl Demand {
 
     /// Returns the order and row count that a plan step needs from its input; `self` is what is needed from its output.
     /// The step requires input sorted by `order`, and reads `fan_in` input rows per output row.
-    fn below(&self, order: Vec<SortKey>, can_hash: bool, fan_in: f64) -> Demand {
+    fn demand_on_input(&self, order: Vec<SortKey>, can_hash: bool, fan_in: f64) -> Demand {
         // The row limit applies to the input only if no full sort follows this step, because a full sort reads all
         // rows.
         let stops_early = self.order.is_empty() || common_prefix(&self.order, &order) > 0;
@@ -91,24 +91,24 @@ pub(super) fn of_joins(
 ) -> (PathGoal, Vec<SortKey>) {
     let mut demand = reader.clone();
     if !block.sort.is_empty() || block.limit.is_present() || !block.row_marks.is_empty() {
-        demand = demand.below(block.sort.clone(), false, 1.0);
+        demand = demand.demand_on_input(block.sort.clone(), false, 1.0);
     }
     demand.rows = rows_below_limit(&block.limit, demand.rows);
     if !block.distinct.is_empty() {
         let can_hash = !block.is_distinct_on;
         // A hashed DISTINCT streams its rows, so a LIMIT without ORDER BY gains nothing from sorted input.
         let is_streaming = can_hash && demand.order.is_empty() && demand.rows.is_some();
-        demand = demand.below(if is_streaming { Vec::new() } else { distinct_order(block) }, can_hash, ROWS_PER_GROUP);
+        demand = demand.demand_on_input(if is_streaming { Vec::new() } else { distinct_order(block) }, can_hash, ROWS_PER_GROUP);
     }
     for window in block.windows.iter().rev() {
         match window_order(window) {
             order if order.is_empty() => demand.rows = None,
-            order => demand = demand.below(order, false, 1.0),
+            order => demand = demand.demand_on_input(order, false, 1.0),
         }
     }
     match &block.grouping {
         Some(grouping) if grouping.keys.is_empty() || grouping.sets.is_some() => demand = Demand::default(),
-        Some(grouping) => demand = demand.below(group_order(block, grouping), true, ROWS_PER_GROUP),
+        Some(grouping) => demand = demand.demand_on_input(group_order(block, grouping), true, ROWS_PER_GROUP),
         None => {}
     }
     let over_joins = |key: &SortKey| {

@@ -153,6 +153,6 @@ fn partial_aggregate(aggregate: &AggregateExec) -> Option<Arc<dyn ExecutionPlan>
         grouping.calls.push(CallSpec { function: call.fun().name().to_owned(), arguments, filter });
     }
     let spec = FragmentSpec { grouping: Some(grouping), ..chain.spec(&mut encoder)? };
-    let fragment = chain.fragment(spec, encoder).filter(|fragment| fragment.gives(&aggregate.schema()))?;
+    let fragment = chain.fragment(spec, encoder).filter(|fragment| fragment.matches_schema(&aggregate.schema()))?;
     Some(Arc::new(chain.scan.with_fragment(fragment, aggregate.properties())))
 }

@@ -114,7 +114,7 @@ impl Fragment {
     }
 
     /// Returns whether the fragment's partial aggregate states have the column types of `schema`.
-    fn gives(&self, schema: &Schema) -> bool {
+    fn matches_schema(&self, schema: &Schema) -> bool {
         let types = |schema: &Schema| Vec::from_iter(schema.fields().iter().map(|field| field.data_type().clone()));
         self.grouping.as_ref().is_some_and(|grouping| types(&grouping.states) == types(schema))
     }
@@ -123,7 +123,7 @@ impl Fragment {
     /// original order, or their partial aggregate states.
     pub fn run(&self, page: &RecordBatch) -> Result<RecordBatch> {
         let rows = self.filtered(page)?;
-        let Some(grouping) = &self.grouping else { return self.top(rows) };
+        let Some(grouping) = &self.grouping else { return self.top_n(rows) };
         let mut groups = Groups::new(grouping)?;
         groups.add(grouping, &rows)?;
         groups.finish(&grouping.states)
@@ -133,7 +133,7 @@ impl Fragment {
         self.conditions.iter().try_fold(page.clone(), |rows, condition| batch_filter(&rows, condition))
     }
 
-    fn top(&self, rows: RecordBatch) -> Result<RecordBatch> {
+    fn top_n(&self, rows: RecordBatch) -> Result<RecordBatch> {
         if self.order.is_empty() || rows.num_rows() <= self.fetch {
             return Ok(rows);
         }

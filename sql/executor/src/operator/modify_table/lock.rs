@@ -264,7 +264,7 @@ impl ModifyTableCall<'_, '_> {
                 return Ok(of_own(change));
             }
             LockState::None => {
-                self.settle()?;
+                self.run_postponed_work()?;
                 (mode, self.request_lock(txn, key, mode)?)
             }
         };

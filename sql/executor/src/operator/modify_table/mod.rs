@@ -236,7 +236,7 @@ impl ModifyTableCall<'_, '_> {
 
     /// Does the postponed work for the rows written so far: writes their new unique keys, and checks them for
     /// duplicates.
-    fn settle(&mut self) -> SqlResult<()> {
+    fn run_postponed_work(&mut self) -> SqlResult<()> {
         self.finish_updates()?;
         self.verify_keys(false)
     }

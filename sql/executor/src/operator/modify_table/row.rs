@@ -339,7 +339,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         self.state.unfinished.bytes += 3 * bytes;
         finished?;
         if self.state.unfinished.bytes > MAX_UNFINISHED_BYTES {
-            self.settle()?;
+            self.run_postponed_work()?;
         }
         Ok(Outcome::Written)
     }

@@ -72,7 +72,7 @@ impl<'a> ModifyTableCall<'a, '_> {
             return self.upsert_by_unique_keys(table, row, clause);
         }
         // Only DO NOTHING has exclusion constraints as arbiters. A skipped row keeps none of the locks taken for it.
-        self.settle()?;
+        self.run_postponed_work()?;
         let txn = self.search(table).txn;
         let place = txn.lock_place();
         let is_written = !self.is_excluded(table, &row)? && self.upsert_by_unique_keys(table, row, clause)?;
@@ -143,7 +143,7 @@ impl<'a> ModifyTableCall<'a, '_> {
             let found = match search.find_cached(target, keys, &self.state.conflicts)? {
                 Some(found) => found,
                 None => {
-                    self.settle()?;
+                    self.run_postponed_work()?;
                     if self.state.locks.ahead.is_empty() {
                         self.state.locks.note_request(search.txn);
                     }
