@@ -367,8 +367,9 @@ impl Node {
         let spaces = kv::Namespaces::new(client.clone());
         let eventual = EventualWriter::open(engine.clone(), store.clone(), spaces.clone(), clock.clone());
         let eventual = eventual.map_err(BootError::Engine)?;
-        let serving = (kv_rpc.service.clone(), client.clone());
-        let old_versions = OldVersions::new(store.clone(), engine, serving, clock, self.config.client.plant);
+        let service = kv_rpc.service.clone();
+        let old_versions =
+            OldVersions::new(store.clone(), engine, service, client.clone(), clock, self.config.client.plant);
         let public_kv = PublicKv { spaces, eventual: Arc::new(eventual) };
         let (sizes, verified, old_versions) = (Arc::default(), Arc::default(), Arc::new(old_versions));
         Ok(RunningNode {
@@ -391,8 +392,15 @@ impl Node {
     fn spawn_tasks(self: &Arc<Self>) {
         let running = self.running();
         let Drivers { engine, clock, spawn, .. } = self.drivers.clone();
-        let serving = (running.store.clone(), running.kv_rpc.service.clone(), running.client.clone());
-        let steps = StepRunner::new(serving, engine, running.load.clone(), clock.clone(), spawn);
+        let steps = StepRunner::new(
+            running.store.clone(),
+            running.kv_rpc.service.clone(),
+            running.client.clone(),
+            engine,
+            running.load.clone(),
+            clock.clone(),
+            spawn,
+        );
         let heartbeat = Arc::new(Heartbeat {
             membership: self.membership.clone(),
             cluster: running.cluster,

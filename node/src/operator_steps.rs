@@ -68,7 +68,9 @@ pub struct StepRunner {
 impl StepRunner {
     /// Creates the runner that executes PD's scheduling steps, such as splits, on this node's store.
     pub fn new(
-        (store, service, client): (StoreHandle, kv::Service, kv::Client),
+        store: StoreHandle,
+        service: kv::Service,
+        client: kv::Client,
         engine: Arc<dyn Engine>,
         load: Arc<LoadMeter>,
         clock: Arc<dyn Clock>,

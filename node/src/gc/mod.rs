@@ -91,7 +91,8 @@ impl OldVersions {
     pub fn new(
         store: StoreHandle,
         engine: Arc<dyn Engine>,
-        (service, client): (Service, kv::Client),
+        service: Service,
+        client: kv::Client,
         clock: Arc<dyn Clock>,
         plant: PlantedSlot,
     ) -> Self {
@@ -176,7 +177,7 @@ impl OldVersions {
         let region = &replica.view.region;
         let safe_point = self.service.collect_below();
         let target = Target { region: region.id, epoch: region.epoch, term: Some(replica.view.term) };
-        let (next_garbage, proposals) = self.walk(region, (&target, job), safe_point).await?;
+        let (next_garbage, proposals) = self.walk(region, &target, job, safe_point).await?;
         self.counts.sweeps.fetch_add(1, Ordering::Relaxed);
         // If the only new entries are this sweep's own deletions, they are no reason to sweep again.
         let now = self.store.status(region.id).map_or(replica.applied, |now| now.applied);
@@ -193,14 +194,15 @@ impl OldVersions {
     async fn walk(
         &self,
         region: &Region,
-        target: (&Target, &Job),
+        target: &Target,
+        job: &Job,
         safe_point: Timestamp,
     ) -> Result<(Option<Timestamp>, u64), String> {
         let mut sweep = GcSweep::new(safe_point).markers_first(self.plant.has(Planted::GcMarkerFirst));
         let mut next = None;
         let end = &region.range.end;
         let mut proposals = self
-            .pages(&region.range.start, target, |view, from| {
+            .pages(&region.range.start, target, job, |view, from| {
                 sweep.page(view, from, end, PAGE).map_err(|e| e.to_string())
             })
             .await?;
@@ -212,14 +214,15 @@ impl OldVersions {
             next = lowest(next, stay.map(Timestamp::next));
             Ok(page)
         };
-        proposals += self.pages(&region.range.start, target, page).await?;
+        proposals += self.pages(&region.range.start, target, job, page).await?;
         Ok((lowest(next, sweep.next_garbage()), proposals))
     }
 
     async fn pages(
         &self,
         start: &Bytes,
-        (target, job): (&Target, &Job),
+        target: &Target,
+        job: &Job,
         mut page: impl FnMut(&dyn Snapshot, &[u8]) -> Result<Page, String> + Send,
     ) -> Result<u64, String> {
         let (mut from, mut proposals) = (start.clone(), 0);

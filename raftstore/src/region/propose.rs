@@ -184,7 +184,12 @@ impl Proposals {
         }
     }
 
-    fn answer_proposal(&mut self, entry: InFlight, result: impl Fn(usize) -> Result<(), ProposeError>, replies: &mut Replies) {
+    fn answer_proposal(
+        &mut self,
+        entry: InFlight,
+        result: impl Fn(usize) -> Result<(), ProposeError>,
+        replies: &mut Replies,
+    ) {
         self.bytes -= entry.bytes;
         self.count -= entry.tickets.len();
         for (i, ticket) in entry.tickets.into_iter().enumerate() {

@@ -458,7 +458,11 @@ impl Committer {
                 let settled = matches!(error, Error::Aborted);
                 let (run, lost) = (run.clone(), *lost);
                 self.locked.push(run);
-                if lost && !settled { self.request_timestamp(error, Some(commit_ts), effects) } else { self.fail(error, effects) }
+                if lost && !settled {
+                    self.request_timestamp(error, Some(commit_ts), effects)
+                } else {
+                    self.fail(error, effects)
+                }
             }
             Event::Deadline(reason) => {
                 let (run, lost) = (run.clone(), *lost);

@@ -45,7 +45,11 @@ pub(super) async fn run(
     Ok(text)
 }
 
-async fn await_verification(client: &mut Client, region_id: u64, patience: WaitOptions) -> anyhow::Result<VerifyRegionResponse> {
+async fn await_verification(
+    client: &mut Client,
+    region_id: u64,
+    patience: WaitOptions,
+) -> anyhow::Result<VerifyRegionResponse> {
     ensure!(!patience.no_wait, "a comparison has no outcome before it is waited for");
     let started = SystemClock.now();
     let mut request = VerifyRegionRequest { region_id, mark: 0, wait_ms: WAIT_MS };

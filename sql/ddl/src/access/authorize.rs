@@ -145,7 +145,8 @@ pub fn database(catalog: &CatalogSnapshot, statement: &DatabaseStatement) -> Sql
 pub fn definition(
     catalog: &CatalogSnapshot,
     defined: &DefinitionOutcome,
-    (id, names): (u32, &pg::AnalyzerCatalog),
+    id: u32,
+    names: &pg::AnalyzerCatalog,
 ) -> SqlResult<()> {
     if catalog.is_superuser() {
         return Ok(());

@@ -51,7 +51,7 @@ pub async fn run(
     let tag = match statement {
         RoleStatement::Create { name, options } => {
             check_create(&catalog, options)?;
-            create(client, &mut roles, name, (options, settings), &mut notices).await?;
+            create(client, &mut roles, name, options, settings, &mut notices).await?;
             for change in first_memberships(name, options) {
                 notices.extend(membership::change(&catalog, &mut roles, &change)?);
             }
@@ -60,7 +60,7 @@ pub async fn run(
         RoleStatement::Alter { role, options } => {
             let role = altered(&catalog, &mut roles, role)?;
             check_alter(&catalog, role, options)?;
-            set(role, (options, settings), &mut notices)?;
+            set(role, options, settings, &mut notices)?;
             "ALTER ROLE"
         }
         RoleStatement::Rename { role, to } => {
@@ -332,14 +332,15 @@ async fn create(
     client: &kv::Client,
     roles: &mut Roles,
     name: &str,
-    options: (&RoleOptions, RoleSettings<'_>),
+    options: &RoleOptions,
+    settings: RoleSettings<'_>,
     notices: &mut Vec<SqlError>,
 ) -> SqlResult<()> {
     check_new(roles, name)?;
     roles.last_oid = catalog::store::allocate_role_oid(client, roles.last_oid).await?;
     let mut role =
         Role { oid: roles.last_oid, name: name.to_owned(), inherit: true, connection_limit: -1, ..Role::default() };
-    set(&mut role, options, notices)?;
+    set(&mut role, options, settings, notices)?;
     roles.all.push(role);
     Ok(())
 }
@@ -347,7 +348,8 @@ async fn create(
 /// Applies the options of CREATE or ALTER ROLE to a role.
 fn set(
     role: &mut Role,
-    (options, settings): (&RoleOptions, RoleSettings<'_>),
+    options: &RoleOptions,
+    settings: RoleSettings<'_>,
     notices: &mut Vec<SqlError>,
 ) -> SqlResult<()> {
     let notice = |message: &str| SqlError::notice(Severity::Notice, SqlState::SUCCESS, message);

@@ -343,7 +343,7 @@ async fn put(
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
     if key.validated {
-        validate::foreign_key((gateway, transaction), &pending.catalog, child, &key).await?;
+        validate::foreign_key(gateway, transaction, &pending.catalog, child, &key).await?;
     }
     let mut new = next(child);
     if key.parent == child.id && !new.family.referrers.contains(&child.id) {
@@ -410,7 +410,8 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
 
 /// Rechecks the foreign keys from and to a column whose type has changed. Fails with 42804 or 23503.
 pub async fn check_retyped(
-    place: (&Gateway, &DdlTransaction<'_>),
+    gateway: &Gateway,
+    transaction: &DdlTransaction<'_>,
     catalog: &CatalogSnapshot,
     table: u32,
     column: &str,
@@ -426,7 +427,7 @@ pub async fn check_retyped(
                 check_types(&key.name, (child, *child_column), (parent, *other))?;
             }
             if key.validated {
-                validate::foreign_key(place, catalog, child, key).await?;
+                validate::foreign_key(gateway, transaction, catalog, child, key).await?;
             }
         }
     }

@@ -253,7 +253,7 @@ pub async fn validate(
     if key.validated {
         return Ok(());
     }
-    validate::foreign_key((gateway, transaction), &pending.catalog, table, key).await?;
+    validate::foreign_key(gateway, transaction, &pending.catalog, table, key).await?;
     let mut new = TableDescriptor { version: table.version + 1, ..(**table).clone() };
     new.foreign_keys
         .iter_mut()

@@ -22,20 +22,22 @@ use crate::index::not_created;
 
 /// Validates a foreign key. Fails with 23503 for a row whose referenced row does not exist.
 pub async fn foreign_key(
-    place: (&Gateway, &DdlTransaction<'_>),
+    gateway: &Gateway,
+    transaction: &DdlTransaction<'_>,
     catalog: &CatalogSnapshot,
     child: &Table,
     key: &ForeignKeyDescriptor,
 ) -> SqlResult<()> {
     let Some(parent) = catalog.by_id(key.parent) else { return Ok(()) };
-    first_orphan(place, catalog, child, parent, key)
+    first_orphan(gateway, transaction, catalog, child, parent, key)
         .await?
         .map_or(Ok(()), |values| Err(orphan(child, parent, key, &values)))
 }
 
 /// Returns the foreign key values of the first row that has no parent. All tables are read at one snapshot.
 pub async fn first_orphan(
-    (gateway, transaction): (&Gateway, &DdlTransaction<'_>),
+    gateway: &Gateway,
+    transaction: &DdlTransaction<'_>,
     catalog: &CatalogSnapshot,
     child: &Table,
     parent: &Table,

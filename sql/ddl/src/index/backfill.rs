@@ -81,7 +81,8 @@ pub async fn load(
 pub async fn load_at(
     gateway: &Gateway,
     reader: &Txn,
-    (older, snapshot): (&Txn, Timestamp),
+    older: &Txn,
+    snapshot: Timestamp,
     table: &Table,
     index: &IndexCodec,
     transaction: &DdlTransaction<'_>,

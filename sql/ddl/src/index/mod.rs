@@ -341,8 +341,8 @@ pub async fn fill_in(
     let snapshot = transaction.snapshot.filter(|at| !unpublished && pending.catalog.usable_from(table.id) <= *at);
     let filled = transaction.guard.run(async {
         transaction.backend.begins_progress("CREATE INDEX", table.id, index.id);
-        if let Some(older @ (_, at)) = transaction.txn.as_ref().zip(snapshot)
-            && backfill::load_at(gateway, &reader, older, &new, &codec, transaction).await?
+        if let Some((older, at)) = transaction.txn.as_ref().zip(snapshot)
+            && backfill::load_at(gateway, &reader, older, at, &new, &codec, transaction).await?
         {
             return validate::unique(gateway, &new, &index).await.map(|()| at);
         }

@@ -107,7 +107,7 @@ pub async fn alter(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterD
     let defined = names.define(&parsed, id, &session_snapshot);
     let defined = defined
         .map_err(|error| SqlError::from(error.clone()).with_message(error.message().replace(&name, &old.name)))?;
-    crate::access::authorize::definition(&pending.catalog, &defined, (id, &names))?;
+    crate::access::authorize::definition(&pending.catalog, &defined, id, &names)?;
     let objects =
         names.bind_object(id, &[(parsed.text(), &session_snapshot)], &names, binding::RenameMode::References)?.object;
     let before = analyzer_catalog::about(old.id, &pending.catalog)?;
@@ -121,8 +121,8 @@ pub async fn alter(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterD
         other => (!alter.is_not_valid).then(|| other.clone()),
     };
     if let Some(change) = &checked {
-        for column in columns(&pending.catalog, old.id).collect::<Vec<_>>() {
-            check_rows(place, &pending.catalog, column, &old, change).await?;
+        for (table, at) in columns(&pending.catalog, old.id).collect::<Vec<_>>() {
+            check_rows(place, &pending.catalog, table, at, &old, change).await?;
         }
     }
     pending.put_object(Arc::new(ObjectDescriptor {
@@ -140,7 +140,8 @@ pub async fn alter(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterD
 async fn check_rows(
     place: DdlScope<'_>,
     catalog: &CatalogSnapshot,
-    (table, at): (&Table, usize),
+    table: &Table,
+    at: usize,
     domain: &Object,
     change: &DomainChange,
 ) -> SqlResult<()> {

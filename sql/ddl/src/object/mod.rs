@@ -110,7 +110,7 @@ pub async fn define(
         return Err(SqlError::unsupported("a permanent object that belongs to a temporary table"));
     }
     check_transition_table(&pending.catalog, &parsed)?;
-    authorize::definition(&pending.catalog, &defined, (id, &names))?;
+    authorize::definition(&pending.catalog, &defined, id, &names)?;
     defined
         .changed
         .iter()

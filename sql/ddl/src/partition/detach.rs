@@ -147,7 +147,7 @@ async fn check_unreferenced(
     for (child, key) in catalog.keys_on(table) {
         let Some(parent) = catalog.by_id(key.parent) else { continue };
         if let Some(values) =
-            validate::first_orphan((place.gateway, place.transaction), catalog, child, parent, key).await?
+            validate::first_orphan(place.gateway, place.transaction, catalog, child, parent, key).await?
         {
             let (child, key) = catalog.declared_key(child, key);
             let key =

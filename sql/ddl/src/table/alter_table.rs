@@ -233,7 +233,7 @@ pub(crate) async fn run_on(
     }
     for action in actions {
         if let AlterAction::AlterColumn(name, ColumnAction::SetType { .. }) = action {
-            foreign_key::check_retyped((altering.gateway, altering.transaction), &pending.catalog, table.id, name)
+            foreign_key::check_retyped(altering.gateway, altering.transaction, &pending.catalog, table.id, name)
                 .await?;
         }
     }

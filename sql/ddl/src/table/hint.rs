@@ -41,15 +41,16 @@ pub fn set_parameters(table: &mut TableDescriptor, part: u32, parameters: &[Para
     storage_parameters::check(&of_toast, &toast_parameters)?;
     // As in PostgreSQL, a table without a TOAST table forgets these parameters.
     if !of_toast.is_empty() && catalog::toast::ToastTable::of(table).is_some() {
-        update_list(table, (AnnotationKind::ToastParameters, WHOLE), &of_toast, TABLE)?;
+        update_list(table, AnnotationKind::ToastParameters, WHOLE, &of_toast, TABLE)?;
     }
-    update_list(table, (AnnotationKind::Parameters, part), &hints, if part == WHOLE { TABLE } else { BTREE })
+    update_list(table, AnnotationKind::Parameters, part, &hints, if part == WHOLE { TABLE } else { BTREE })
 }
 
 /// Applies SET and RESET to the parameters in an annotation.
 fn update_list(
     table: &mut TableDescriptor,
-    (topic, part): (AnnotationKind, u32),
+    topic: AnnotationKind,
+    part: u32,
     parameters: &[Parameter],
     definitions: Definitions,
 ) -> SqlResult<()> {
@@ -275,7 +276,7 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
             return set_parameters(table, index.id, requested);
         }
         Hint::Parameters(requested) if table.primary_key.as_deref() == Some(relation) => {
-            return update_list(table, (AnnotationKind::KeyParameters, WHOLE), requested, BTREE);
+            return update_list(table, AnnotationKind::KeyParameters, WHOLE, requested, BTREE);
         }
         Hint::Parameters(requested)
             if let Some(at) = table.expression_indexes.iter().position(|candidate| candidate.name == relation) =>
@@ -310,8 +311,8 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
             return set_compression(table, at, method.clone());
         }
         Hint::ColumnParameters(name, requested) => {
-            let place = (AnnotationKind::ColumnParameters, column(name)?);
-            return update_list(table, place, requested, COLUMN);
+            let column_id = column(name)?;
+            return update_list(table, AnnotationKind::ColumnParameters, column_id, requested, COLUMN);
         }
         Hint::Nothing | Hint::Parameters(_) => return Ok(()),
     };

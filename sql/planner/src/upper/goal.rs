@@ -98,7 +98,11 @@ pub(super) fn of_joins(
         let can_hash = !block.is_distinct_on;
         // A hashed DISTINCT streams its rows, so a LIMIT without ORDER BY gains nothing from sorted input.
         let is_streaming = can_hash && demand.order.is_empty() && demand.rows.is_some();
-        demand = demand.demand_on_input(if is_streaming { Vec::new() } else { distinct_order(block) }, can_hash, ROWS_PER_GROUP);
+        demand = demand.demand_on_input(
+            if is_streaming { Vec::new() } else { distinct_order(block) },
+            can_hash,
+            ROWS_PER_GROUP,
+        );
     }
     for window in block.windows.iter().rev() {
         match window_order(window) {

@@ -149,7 +149,7 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
     /// Validates the table's rows, as after building the index. Fails with 23P01 if two of them conflict.
     pub async fn validate(&self, txn: &Txn, catalog: &CatalogSnapshot, settings: &FormatSettings) -> SqlResult<()> {
         let Some(conflict) = self.any_conflict(txn).await? else { return Ok(()) };
-        Err(self.violation(&conflict, ("could not create exclusion constraint", "key"), catalog, settings))
+        Err(self.violation(&conflict, "could not create exclusion constraint", "key", catalog, settings))
     }
 
     /// Builds error 23P01. `message` precedes the constraint's name, and `other` is the detail's word for the second
@@ -157,7 +157,8 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
     fn violation(
         &self,
         conflict: &Conflict,
-        (message, other): (&str, &str),
+        message: &str,
+        other: &str,
         catalog: &CatalogSnapshot,
         settings: &FormatSettings,
     ) -> SqlError {
@@ -232,8 +233,8 @@ impl ConstraintEnforcer<'_> {
             }
             if let Some((conflict, found)) = self.find_conflict(search, &probes, &positions).await? {
                 search.check_unread(self.reader.txn(table.storage_id), &conflict.row_key, &found)?;
-                let words = ("conflicting key value violates exclusion constraint", "existing key");
-                return Err(search.violation(&conflict, words, &self.state.catalog, settings));
+                let message = "conflicting key value violates exclusion constraint";
+                return Err(search.violation(&conflict, message, "existing key", &self.state.catalog, settings));
             }
         }
         Ok(())

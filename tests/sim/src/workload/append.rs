@@ -151,7 +151,7 @@ impl Append {
                 environment.world.sleep(environment.owner, thought).await;
             }
         }
-        let result = self.end(&txn, environment, (session, invoked_ns), operations, CommitTsFloor::Pd).await;
+        let result = self.end(&txn, environment, session, invoked_ns, operations, CommitTsFloor::Pd).await;
         if read_only && let Err(error) = &result {
             environment.world.fail(format!("a transaction that only reads was refused: {error}"));
         }
@@ -162,7 +162,8 @@ impl Append {
         &self,
         txn: &Txn,
         environment: &SessionEnvironment,
-        (session, invoked_ns): (u64, u64),
+        session: u64,
+        invoked_ns: u64,
         operations: Vec<Operation>,
         floor: CommitTsFloor,
     ) -> Result<(), Error> {
@@ -207,7 +208,7 @@ impl Append {
         let (neighbour, _) = self.pick_at(at, false);
         let (list, value) = self.pick_at(at + TABLES as usize, true);
         for again in [false, true] {
-            let begun = (session, nanos(&environment.world));
+            let invoked_ns = nanos(&environment.world);
             let txn = self.begin(client, &environment.world).await?;
             let mut operations = Vec::new();
             match again {
@@ -219,7 +220,7 @@ impl Append {
             }
             // Commit like an autocommit statement, which does not ask PD for a new timestamp as the commit's lower
             // bound.
-            self.end(&txn, environment, begun, operations, CommitTsFloor::StartTs).await?;
+            self.end(&txn, environment, session, invoked_ns, operations, CommitTsFloor::StartTs).await?;
         }
         Ok(())
     }
