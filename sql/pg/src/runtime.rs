@@ -268,8 +268,8 @@ impl<'a> Runtime<'a> {
         String::from_utf8(text).map_err(|_| Error::internal("an output is not UTF-8"))
     }
 
-    /// Returns a copy of the session snapshot [`Runtime::session_snapshot`] with the current values of the settings that a
-    /// function may have changed, such as the time zone.
+    /// Returns a copy of the session snapshot [`Runtime::session_snapshot`] with the current values of the settings
+    /// that a function may have changed, such as the time zone.
     pub(crate) fn current_session_snapshot(&self) -> SessionSnapshot {
         let mut session_snapshot = self.session_snapshot.clone();
         if let Some(now) = self.host.value_settings() {

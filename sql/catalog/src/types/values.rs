@@ -143,8 +143,8 @@ pub fn session_snapshot(settings: &FormatSettings, now_us: i64) -> pg::SessionSn
     pg::SessionSnapshot { transaction_start: now, ..opaque::session_snapshot(settings) }
 }
 
-/// Returns the settings, such as the time zone, with which a session parses literals. `session_snapshot` is a snapshot of that
-/// session's state.
+/// Returns the settings, such as the time zone, with which a session parses literals. `session_snapshot` is a snapshot
+/// of that session's state.
 pub fn input_settings(session_snapshot: &pg::SessionSnapshot) -> FormatSettings {
     FormatSettings {
         time_zone: session_snapshot.zone.clone(),

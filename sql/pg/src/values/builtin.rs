@@ -110,8 +110,8 @@ impl Builtin {
         Builtin { name, takes, gives: result_type, is_immutable: steps.iter().all(Step::is_immutable), steps }
     }
 
-    /// Computes the result for non-NULL arguments. `session_snapshot` supplies the session's settings, and is called only if the
-    /// result depends on them.
+    /// Computes the result for non-NULL arguments. `session_snapshot` supplies the session's settings, and is called
+    /// only if the result depends on them.
     pub fn call(&self, arguments: &[Value], session_snapshot: impl FnOnce() -> SessionSnapshot) -> Result<Value> {
         let run = |runtime: &Runtime<'_>| {
             let first = self.steps[0].run(arguments, runtime)?;

@@ -270,8 +270,9 @@ impl AnalyzerCatalog {
     /// Rewrites a stored expression so that its names and constants depend on no session setting. `table` is the id of
     /// the expression's table, or `None` for an expression of a domain.
     ///
-    /// Each name is resolved in this catalog under the settings `session_snapshot`, and then written as that object's name in the
-    /// catalog `new`. Fails if analysis fails, or with 0A000 if the rewrite would change the expression's meaning.
+    /// Each name is resolved in this catalog under the settings `session_snapshot`, and then written as that object's
+    /// name in the catalog `new`. Fails if analysis fails, or with 0A000 if the rewrite would change the expression's
+    /// meaning.
     pub fn bind_text(
         &self,
         table: Option<u32>,
