@@ -1,5 +1,6 @@
-//! Runs the scripts of `tests/slt`, `tests/psql`, `tests/schedules` and `tests/races`: one test per file and engine.
+//! Runs the scripts of `tests/slt`, `tests/psql`, `tests/schedules` and `tests/races`: one test per file.
 //!
+//! They run on FlareDB, or with `FLAREDB_SCRIPT_ENGINE=postgresql` on PostgreSQL (`./dev compat scripts`).
 //! A test is named `ENGINE::SUITE::FILE`, such as `flaredb::slt::pg_keys`, and starts with an empty server of its own.
 //! PostgreSQL is the reference: with `UPDATE_GOLDENFILES=1` its tests write their answers into the files.
 //! A script that is listed in `tests/known_failures.txt` must fail on FlareDB, so that the list cannot go stale.
@@ -46,19 +47,22 @@ const SUITES: [(Suite, &str, &str); 4] = [
 fn main() {
     let arguments = Arguments::from_args();
     let mut listed: Vec<String> = known_failures::all().into_iter().flat_map(|failure| failure.scripts).collect();
+    let engine = match std::env::var("FLAREDB_SCRIPT_ENGINE").as_deref() {
+        Ok("postgresql") => Engine::PostgreSql,
+        Ok("flaredb") | Err(_) => Engine::FlareDb,
+        Ok(other) => panic!("FLAREDB_SCRIPT_ENGINE is flaredb or postgresql, not {other}"),
+    };
     let mut trials = Vec::new();
     for (suite, folder, extension) in SUITES {
         for file in files(folder, extension) {
             let script = format!("{folder}::{}", file.file_stem().unwrap_or_default().display());
             let is_listed = listed.contains(&script);
             listed.retain(|name| *name != script);
-            for engine in [Engine::FlareDb, Engine::PostgreSql] {
-                let (name, file) = (format!("{}::{script}", engine.name()), file.clone());
-                trials.push(Trial::test(name.clone(), move || match arguments.exact {
-                    true => judge(&run(engine, suite, &file), is_listed && engine == Engine::FlareDb),
-                    false => run_in_own_process(&name),
-                }));
-            }
+            let name = format!("{}::{script}", engine.name());
+            trials.push(Trial::test(name.clone(), move || match arguments.exact {
+                true => judge(&run(engine, suite, &file), is_listed && engine == Engine::FlareDb),
+                false => run_in_own_process(&name),
+            }));
         }
     }
     assert!(listed.is_empty(), "tests/known_failures.txt names scripts that do not exist: {listed:?}");
