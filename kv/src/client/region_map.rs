@@ -168,6 +168,13 @@ impl RegionMap {
         self.miss(route);
     }
 
+    /// Records that `key` has become a region boundary. A cached region that reaches across it is removed.
+    pub fn on_split(&mut self, key: &[u8]) {
+        if let Some(route) = self.locate(key).filter(|route| route.region.range.start[..] != *key) {
+            self.forget(&route);
+        }
+    }
+
     /// Updates the map from a region error, and returns how to retry.
     pub fn on_error(&mut self, route: &Route, error: &RegionError) -> RetryDecision {
         match &error.kind {

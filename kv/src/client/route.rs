@@ -121,6 +121,12 @@ impl Client {
         }
     }
 
+    /// Removes the cached regions that a split at `keys` has outdated, so that PD is asked for the new ones.
+    pub fn on_split(&self, keys: &[Bytes]) {
+        let mut regions = self.inner.regions.write();
+        keys.iter().for_each(|key| regions.on_split(key));
+    }
+
     fn learn(&self, status: RegionStatus) -> Result<(), String> {
         let leader = status.leader.map(|p| StoreId(p.store_id)).filter(|s| s.0 != 0);
         let region = status.region.ok_or("PD named no region")?;

@@ -28,7 +28,11 @@ pub async fn split_at(config: GatewayConfig, keys: Vec<Bytes>) -> SqlResult<()> 
             trouble.clear();
         }
         match config.pd.split_at(keys.clone()).await {
-            Ok(operators) if operators.is_empty() => return Ok(()),
+            Ok(operators) if operators.is_empty() => {
+                // EXPLAIN sends no request that would correct the region cache.
+                config.client.on_split(&keys);
+                return Ok(());
+            }
             Ok(operators) => {
                 for id in operators {
                     ended(&config, id).await?.into_iter().for_each(|reason| trouble = reason);
