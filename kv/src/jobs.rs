@@ -82,7 +82,30 @@ impl JobScheduler {
     }
 }
 
+/// Returns whether the job `other` makes the new job `own` unnecessary. That takes the same work on another node, which
+/// has begun first, or has succeeded less than `interval` ago.
+pub(crate) fn supersedes(other: &JobStatus, own: &JobStatus, interval: Duration) -> bool {
+    if other.store_id == own.store_id || other.kind != own.kind || other.key != own.key {
+        return false;
+    }
+    match other.state() {
+        JobState::Failed => false,
+        JobState::Succeeded => other.finished_us + interval.as_micros() as u64 > own.started_us,
+        _ => other.batches > 0 || (other.started_us, other.store_id) < (own.started_us, own.store_id),
+    }
+}
+
 impl Job {
+    /// Returns the job's status. Its `store_id` is 0.
+    pub(crate) fn status(&self) -> JobStatus {
+        self.scheduler.table.lock().active.get(&self.id).cloned().unwrap_or_default()
+    }
+
+    /// Removes a job that has done no work, without an entry in the history.
+    pub(crate) fn withdraw(self) {
+        self.scheduler.table.lock().active.remove(&self.id);
+    }
+
     fn update(&self, change: impl FnOnce(&mut JobStatus)) {
         self.scheduler.table.lock().active.get_mut(&self.id).map(change);
     }
@@ -230,12 +253,26 @@ mod tests {
     }
 
     #[test]
+    fn of_two_nodes_with_the_same_job_one_gives_way() {
+        let job = |store_id, started_us| JobStatus { store_id, started_us, ..JobStatus::default() };
+        let gives_way = |other: JobStatus| supersedes(&other, &job(2, 100), Duration::from_micros(50));
+        assert!(gives_way(job(3, 99)) && gives_way(job(1, 100)));
+        assert!(!gives_way(job(1, 101)) && !gives_way(job(3, 100)) && !gives_way(job(2, 99)));
+        assert!(gives_way(JobStatus { batches: 1, ..job(1, 101) }), "its clock is ahead");
+        assert!(!gives_way(JobStatus { key: Bytes::from_static(b"other"), ..job(1, 99) }));
+        let past_job = |state: JobState, finished_us| JobStatus { state: state.into(), finished_us, ..job(1, 0) };
+        assert!(gives_way(past_job(JobState::Succeeded, 60)));
+        assert!(!gives_way(past_job(JobState::Succeeded, 40)) && !gives_way(past_job(JobState::Failed, 60)));
+    }
+
+    #[test]
     fn the_history_tells_outcomes_and_is_bounded() {
         let scheduler = JobScheduler::new(Arc::<ManualClock>::default());
         let start = || scheduler.start(JobKind::OldLocks, Bytes::new(), 0);
         (0..=HISTORY).for_each(|_| start().succeed());
         assert!(start().end(Err::<(), _>("no quorum")).is_err());
         drop(start());
+        start().withdraw();
         let repeating = start();
         drop(repeating.retry_after("no leader"));
         let jobs = scheduler.list();

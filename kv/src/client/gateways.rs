@@ -2,18 +2,22 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::join_all;
 use proto::{
     StoreId,
     wire::{
-        CallBackRequest, GatewayRequest, GatewayResponse, HandBackRequest, KvRequest, ListSessionsRequest,
-        OutliveRequest, PokeRequest, RequestHeader, SignalRequest, Store, StoreState, StoreStatus, gateway_request,
-        kv_request, kv_response,
+        CallBackRequest, GatewayRequest, GatewayResponse, HandBackRequest, JobKind, JobStatus, KvRequest,
+        ListJobsRequest, ListSessionsRequest, OutliveRequest, PokeRequest, RequestHeader, SignalRequest, Store,
+        StoreState, StoreStatus, gateway_request, kv_request, kv_response,
     },
 };
 
 use super::{Client, read::wrong_answer};
-use crate::Error;
+use crate::{
+    Error,
+    jobs::{Job, supersedes},
+};
 
 /// A store that has not answered within this time is treated as down.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -124,6 +128,20 @@ impl Client {
     /// Sends a request to all gateways, and returns the responses that arrive.
     pub async fn ask_gateways(&self, body: gateway_request::Body) -> Result<Vec<GatewayResponse>, Error> {
         of_gateways(self.ask_all(kv_request::Body::Gateway(GatewayRequest { body: Some(body) })).await?)
+    }
+
+    /// Starts a background job on `key`, unless another node runs the same job, or has completed it less than
+    /// `interval` ago. This only saves work, and is no lock: nodes that do not answer are ignored.
+    pub async fn start_exclusive_job(&self, kind: JobKind, key: Bytes, interval: Duration) -> Option<Job> {
+        // Register before asking, so that of two nodes that start at once, at least one sees the other.
+        let job = self.jobs().start(kind, key, 0);
+        let own = JobStatus { store_id: self.local_store().map_or(0, |store| store.0), ..job.status() };
+        let answers = self.ask_gateways(gateway_request::Body::ListJobs(ListJobsRequest {})).await.unwrap_or_default();
+        if answers.iter().flat_map(|answer| &answer.jobs).any(|other| supersedes(other, &own, interval)) {
+            job.withdraw();
+            return None;
+        }
+        Some(job)
     }
 
     /// Tells all gateways that a session has released some or all of its lock modes on a table.

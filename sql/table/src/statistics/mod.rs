@@ -16,6 +16,9 @@
 //! planner finds no statistics for it. Until then, the row count is extrapolated from the rows that its sessions have
 //! added. An analysis ends with a scan that makes the region leaders build their columnar cache for the narrow columns,
 //! so that the first query finds it ready.
+//!
+//! A gateway leaves a table alone while another one analyses it, and for a minute afterwards. It keeps its own count of
+//! changes, and tries again at its next check.
 
 mod analysis;
 pub mod column;
@@ -409,8 +412,8 @@ impl Statistics {
         catalog::aging_cache::shrink_to_fit(&mut cache.entries);
     }
 
-    /// Runs ANALYZE: reads all committed rows of a table, and stores its statistics. An automatic analysis is listed
-    /// among the node's background jobs. Returns warnings about statistics objects that could not be computed.
+    /// Runs ANALYZE: reads all committed rows of a table, and stores its statistics. Returns warnings about statistics
+    /// objects that could not be computed.
     /// `evaluator` computes the expressions of the table's indexes, which are left out if it is `None`.
     pub async fn analyze(
         &self,
@@ -418,8 +421,17 @@ impl Statistics {
         options: &AnalyzeOptions,
         evaluator: Option<SharedEvaluator<'_>>,
     ) -> SqlResult<Vec<SqlError>> {
-        let start = |kind| options.automatic.then(|| self.client.jobs().start(kind, table.rows().start, 0));
-        let job = start(JobKind::Statistics);
+        self.analyze_in_job(table, options, evaluator, None).await
+    }
+
+    /// Like [`Statistics::analyze`]. `job` is the background job of an automatic analysis.
+    async fn analyze_in_job(
+        &self,
+        table: &Table,
+        options: &AnalyzeOptions,
+        evaluator: Option<SharedEvaluator<'_>>,
+        job: Option<Job>,
+    ) -> SqlResult<Vec<SqlError>> {
         let sampled = self.sample(table, options, evaluator, job.as_ref()).await;
         let (narrow, warnings) = if let Some(job) = job { job.end(sampled) } else { sampled }?;
         let counter = if options.automatic { Counter::AutomaticAnalyses } else { Counter::Analyses };
@@ -427,7 +439,7 @@ impl Statistics {
         if narrow.is_empty() {
             return Ok(warnings);
         }
-        let job = start(JobKind::ColumnBlocks);
+        let job = options.automatic.then(|| self.client.jobs().start(JobKind::ColumnBlocks, table.rows().start, 0));
         let built = self.build_blocks(table, &narrow, job.as_ref()).await;
         if let Err(error) = if let Some(job) = job { job.end(built) } else { built } {
             tracing::debug!(table = table.name, %error, "column blocks were not built ahead");
@@ -567,8 +579,8 @@ impl Statistics {
 
     async fn analyze_if_stale(self: &Arc<Self>, table: &Table, changes: u64, catalog: &LeasedCatalog) -> SqlResult<()> {
         let Some(beyond) = changes.checked_sub(LEAST_CHANGES) else { return Ok(()) };
-        let is_stale = self.of_table(table).await?.is_none_or(|known| beyond >= known.summary.rows / 10);
-        if !is_stale {
+        let rows = self.of_table(table).await?.map_or(0, |known| known.summary.rows);
+        if beyond < rows / 10 {
             return Ok(());
         }
         let current = catalog.current();
@@ -576,11 +588,15 @@ impl Statistics {
         let home = current.databases().map(|database| catalog.of(database.id)).find(|own| own.has(table.id));
         let home = home.unwrap_or(current);
         let Some(table) = home.by_id(table.id).cloned() else { return Ok(()) };
+        // After a bulk load, even a recent analysis by another node is outdated.
+        let interval = if changes >= (rows / 2).max(URGENT_ROWS) { Duration::ZERO } else { NAP };
+        let job = self.client.start_exclusive_job(JobKind::Statistics, table.rows().start, interval).await;
+        let Some(job) = job else { return Ok(()) };
         let (statistics, database) = (Arc::clone(self), home.searched().database);
         let options = AnalyzeOptions::automatic(home);
         let evaluator = AutomaticEvaluator::new(Arc::clone(&self.clock));
         let analysis = async move {
-            statistics.analyze(&table, &options, Some(&evaluator)).await?;
+            statistics.analyze_in_job(&table, &options, Some(&evaluator), Some(job)).await?;
             statistics.analyze_hierarchy(&table, &options).await?;
             crate::counters::clear_modified_rows(&statistics.client, &table).await
         };
