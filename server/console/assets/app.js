@@ -1,6 +1,7 @@
 // The frame of the console: the login, the navigation, and the polling that all pages share.
 
 import { call, logIn, logOut, poll, state } from "./api.js";
+import { backupsPage } from "./backups.js";
 import { metricsPage } from "./charts.js";
 import { button, fill, h, tooltip } from "./dom.js";
 import { heatMapPage } from "./heat_map.js";
@@ -11,10 +12,12 @@ import { replicationPage } from "./replication.js";
 import { sessionsPage } from "./sessions.js";
 import { statementsPage } from "./statements.js";
 import { demoButton, storesPage } from "./stores.js";
+import { tablesPage } from "./tables.js";
 
 /** Each page is a function of an AbortSignal and of the URL's argument. It returns its elements, and polls until the signal aborts. */
 const PAGES = {
   overview: ["Overview", overviewPage],
+  tables: ["Tables", tablesPage],
   regions: ["Regions", regionsPage],
   heat: ["Heat map", heatMapPage],
   metrics: ["Metrics", metricsPage],
@@ -22,6 +25,7 @@ const PAGES = {
   sessions: ["Sessions", sessionsPage],
   jobs: ["Jobs", jobsPage],
   replication: ["Replication", replicationPage],
+  backups: ["Backups", backupsPage],
   stores: ["Stores", storesPage],
 };
 const DEMO_POLL_MS = 1000;

@@ -6,7 +6,7 @@ import { COLORS, card, choice, context2d, fit, format, h, tooltip } from "./dom.
 /** The node adds a column every ten seconds at most. */
 const POLL_MS = 10000;
 /** The space for table names at the left and for times at the bottom, in pixels. */
-const [LEFT, BOTTOM] = [150, 24];
+const [LEFT, BOTTOM] = [240, 24];
 /** The colours from no load to the highest load, as [red, green, blue]. */
 const RAMP = [
   [16, 20, 32],

@@ -213,7 +213,7 @@ export class RegionMap {
       group.length > 1 ? `${group.length} regions` : `Region ${id}, ${leader ? `led by store ${leader}` : "no leader"}`;
     return [
       title,
-      label,
+      group.every((region) => region.label === label) ? label : `${label} to ${group.at(-1).label}`,
       `${format.bytes(sum("bytes"))} · ${format.count(sum("reads"))} reads/s · ${format.count(sum("writes"))} writes/s`,
     ];
   }

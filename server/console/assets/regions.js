@@ -3,21 +3,32 @@
 import { act, call, onSnapshot, state } from "./api.js";
 import { badge, button, card, empty, fill, format, h, storeName, table } from "./dom.js";
 import { RegionMap } from "./region_map.js";
+import { isLost } from "./stores.js";
 
 /** The number of regions in the list of the busiest. */
 const BUSIEST = 8;
 const OPERATOR_TONES = { running: "accent", failed: "warn", timed_out: "warn" };
+/** A step of an operator that moves a leader, as PD words it. */
+const LEADER_STEP = /let s(\d+) lead/g;
 
 const regionLink = (id) => h("a", { href: `#regions/${id}` }, `Region ${id}`);
 
+const isLostStore = (id) => state.snapshot.stores.some((store) => store.id === id && isLost(store));
+
+/** PD needs some seconds to notice that a store has stopped. The leader moves that it plans meanwhile never happen. */
+const isFutile = (event) =>
+  event.state !== "done" && [...event.text.matchAll(LEADER_STEP)].some(([, id]) => isLostStore(Number(id)));
+
 /** The latest `count` events, with PD's reasons. */
 export function eventList(count) {
-  if (state.events.length === 0) return empty("No region has split or moved lately.");
-  return state.events.slice(0, count).map(({ at_ms, kind, region, text, reason, state, outcome }) => {
+  const events = state.events.filter((event) => !isFutile(event));
+  if (events.length === 0) return empty("No region has split or moved lately.");
+  return events.slice(0, count).map(({ at_ms, kind, region, text, reason, state, outcome }) => {
     const unusual = state && state !== "done" && badge(state.replace("_", " "), OPERATOR_TONES[state]);
+    const steps = text.replace(LEADER_STEP, `${state === "done" ? "leader moved" : "move the leader"} to store $1`);
     const details = h(
       "",
-      h("", region > 0 && [regionLink(region), ": "], text, " ", unusual),
+      h("", region > 0 && [regionLink(region), ": "], steps, " ", unusual),
       h(".muted", [reason, outcome].filter(Boolean).join(" · ")),
     );
     return h(
@@ -32,7 +43,7 @@ export function eventList(count) {
 function replicaTable(region, stores) {
   const { id, leader, voters, learners } = region;
   const free = stores.filter(
-    (store) => store.state === "up" && !voters.includes(store.id) && !learners.includes(store.id),
+    (store) => store.state === "up" && !isLost(store) && ![...voters, ...learners].includes(store.id),
   );
   const lead = (to) =>
     act("action", { action: "transfer_leader", region: id, to }, `PD moves the leader of region ${id} to store ${to}.`);
@@ -43,7 +54,7 @@ function replicaTable(region, stores) {
       ".actions",
       state.session.admin &&
         voters.includes(store) && [
-          store !== leader && button("Make leader", () => lead(store)),
+          store !== leader && !isLostStore(store) && button("Make leader", () => lead(store)),
           free.map((target) => button(`Move to store ${target.id}`, () => move(store, target.id))),
         ],
     );
@@ -61,8 +72,9 @@ function replicaTable(region, stores) {
 }
 
 function facts(region, { tables, start, end, violations }) {
+  const names = region.label.startsWith("system and ") ? ["system tables", ...tables] : tables;
   const rows = {
-    Tables: tables.join(", ") || region.label,
+    Tables: names.join(", ") || region.label,
     From: start || "the first key",
     To: end || "the last key",
     Size: format.bytes(region.bytes),
@@ -80,7 +92,7 @@ function busiest(regions) {
   return table(
     [
       ["Region", (region) => regionLink(region.id)],
-      ["Table", (region) => region.label, "wrap"],
+      ["Tables", (region) => region.label, "wrap"],
       ["Leader", (region) => (region.leader ? storeName(region.leader) : "none")],
       ["Size", (region) => format.bytes(region.bytes), "number"],
       ["Reads/s", (region) => format.count(region.reads), "number"],

@@ -1,4 +1,4 @@
-// The page "Replication": slots, subscriptions and scheduled backups, with their lag.
+// The page "Replication": slots and subscriptions, with their lag.
 
 import { call, poll } from "./api.js";
 import { badge, card, fill, format, h, table } from "./dom.js";
@@ -8,7 +8,6 @@ const STATE_TONES = { active: "good", applying: "good", copying: "accent", lost:
 
 const stateBadge = ({ state }) => badge(state, STATE_TONES[state]);
 const lag = ({ lag_seconds }) => lag_seconds !== null && format.seconds(lag_seconds);
-const dateTime = (ms) => ms && new Date(ms).toLocaleString("en-GB");
 
 const SLOT_COLUMNS = [
   ["Slot", (slot) => slot.name, "wrap"],
@@ -24,29 +23,17 @@ const SUBSCRIPTION_COLUMNS = [
   ["Tables to copy", (subscription) => subscription.tables_copying, "number"],
   ["Lag", lag, "number"],
 ];
-const BACKUP_COLUMNS = [
-  ["Location", (backup) => [h("", backup.location), h(".error", backup.error)], "wrap"],
-  ["Last backup", (backup) => dateTime(backup.last_backup_ms), "number"],
-  ["Restorable from", (backup) => dateTime(backup.restorable_ms?.[0]), "number"],
-  ["Restorable to", (backup) => dateTime(backup.restorable_ms?.[1]), "number"],
-  ["Lag", lag, "number"],
-];
 
 export function replicationPage(signal) {
-  const [slotList, subscriptionList, backupList] = [h("", { id: "slots" }), h(""), h("")];
+  const [slotList, subscriptionList] = [h("", { id: "slots" }), h("")];
   poll(
     signal,
     () => POLL_MS,
     async () => {
-      const { slots, subscriptions, backup } = await call("replication");
+      const { slots, subscriptions } = await call("replication");
       fill(slotList, table(SLOT_COLUMNS, slots, "There is no replication slot."));
       fill(subscriptionList, table(SUBSCRIPTION_COLUMNS, subscriptions, "There is no subscription."));
-      fill(backupList, table(BACKUP_COLUMNS, backup ? [backup] : [], "No backups are scheduled."));
     },
   );
-  return [
-    card("Slots", null, slotList),
-    card("Subscriptions", null, subscriptionList),
-    card("Scheduled backups", null, backupList),
-  ];
+  return [card("Slots", null, slotList), card("Subscriptions", null, subscriptionList)];
 }

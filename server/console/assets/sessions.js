@@ -1,13 +1,21 @@
 // The page "Sessions": who waits for whom, and the sessions of all nodes.
 
-import { call, confirmAction, poll } from "./api.js";
-import { badge, button, card, empty, fill, format, h, table } from "./dom.js";
+import { call, confirmAction, poll, state } from "./api.js";
+import { badge, button, card, empty, fill, format, h, storeName, table } from "./dom.js";
 
 const POLL_MS = 2000;
 /** Longer chains of waits are not indented further. */
 const INDENT_MAX = 6;
+/** A process id has its store's id, modulo 1,024, above its lowest 21 bits. See `NUMBER_BITS` in backend.rs. */
+const [PID_STORE_SHIFT, PID_STORES] = [21, 1024];
 
 const age = (seconds) => (seconds == null ? "" : format.seconds(seconds));
+
+/** The node that runs a session, by its store and its SQL address. */
+function node({ pid }) {
+  const stores = state.snapshot?.stores.filter((store) => store.id % PID_STORES === pid >> PID_STORE_SHIFT) ?? [];
+  return stores.map((store) => [storeName(store.id), h(".muted", store.sql_address)]);
+}
 
 function stateBadge({ state, wait_event_type, wait_event }) {
   if (wait_event_type === "Lock") return badge("waits for a lock", "bad");
@@ -90,6 +98,7 @@ export function sessionsPage(signal) {
         table(
           [
             ["Process", (session) => session.pid],
+            ["Node", node],
             [
               "Role",
               (session) => [

@@ -1,4 +1,4 @@
-// The page "Statements": the statements that take the most time, and their plans.
+// The page "Statements": the statements that take the most time, a search among all, and their plans.
 
 import { call, poll } from "./api.js";
 import { bar, button, card, choice, dialog, fill, format, h, table } from "./dom.js";
@@ -26,6 +26,12 @@ async function showPlan({ query, query_id, role_oid, database_oid }) {
 export function statementsPage(signal) {
   let [statements, order] = [[], ORDERS["Total time"]];
   const list = h("", { id: "statements" });
+  const search = h("input", {
+    type: "search",
+    placeholder: "Text, role or database",
+    ariaLabel: "Find a statement",
+    oninput: () => refresh(),
+  });
   function show() {
     const top = statements.toSorted((a, b) => b[order] - a[order]).slice(0, SHOWN);
     const duration = (field) => (row) => format.seconds(row[field] / 1000);
@@ -47,15 +53,15 @@ export function statementsPage(signal) {
           ["", (row) => h(".actions", MAY_HAVE_PLAN.test(row.query) && button("Plan", () => showPlan(row)))],
         ],
         top,
-        NOTHING_COUNTED,
+        search.value.trim() ? "No statement matches." : NOTHING_COUNTED,
       ),
     );
   }
-  poll(
+  const refresh = poll(
     signal,
     () => POLL_MS,
     async () => {
-      ({ statements } = await call("statements"));
+      ({ statements } = await call(`statements?search=${encodeURIComponent(search.value.trim())}`));
       show();
     },
   );
@@ -63,5 +69,5 @@ export function statementsPage(signal) {
     order = chosen;
     show();
   });
-  return [card("Top statements of all nodes", orders, list)];
+  return [card("Top statements of all nodes", [search, orders], list)];
 }

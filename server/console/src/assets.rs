@@ -19,6 +19,7 @@ const FILES: &[(&str, &str)] = files![
     "icon.svg",
     "api.js",
     "app.js",
+    "backups.js",
     "charts.js",
     "dom.js",
     "heat_map.js",
@@ -30,6 +31,7 @@ const FILES: &[(&str, &str)] = files![
     "sessions.js",
     "statements.js",
     "stores.js",
+    "tables.js",
 ];
 
 /// Returns the static file that is served at the URL path `path`, if there is one.

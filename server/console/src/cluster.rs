@@ -19,6 +19,8 @@ const BACKGROUND_REGIONS_PER_S: u64 = 500;
 /// A newly elected PD knows the regions only once the stores have reported them. Until then the console shows the
 /// previous cluster snapshot, for at most this many milliseconds.
 const NEW_PD_GRACE_MS: u64 = 20_000;
+/// The maximum number of table names in a region's label. The region's details list more.
+const LABEL_TABLES_MAX: usize = 4;
 
 /// The status of one store, as the web console shows it.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -133,14 +135,22 @@ impl TableNames {
         inside.map(|(_, name)| name.as_str())
     }
 
-    /// Returns the name to show for a region with this key range: that of its first table, or else "PD", "system" or
-    /// "other".
-    fn label(&self, range: &KeyRange) -> &str {
-        self.within(range).next().unwrap_or_else(|| match &range.start {
-            start if start.is_empty() => "PD",
-            start if *start < keyspace::table_prefix(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE) => "system",
-            _ => "other",
-        })
+    /// Returns the name to show for a region with this key range: that of its table, or else "PD", "system" or "other".
+    ///
+    /// A region's load and size cannot be divided among its tables. So the label of a region with several begins with
+    /// their number, and cannot be mistaken for the first one's name even where it is cut short.
+    fn label(&self, range: &KeyRange) -> String {
+        let names = Vec::from_iter(self.within(range));
+        let has_system = range.start < keyspace::table_prefix(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE);
+        let tables = match names.len() {
+            0 if range.start.is_empty() => return "PD".to_owned(),
+            0 if has_system => return "system".to_owned(),
+            0 => return "other".to_owned(),
+            1 => names[0].to_owned(),
+            count if count <= LABEL_TABLES_MAX => format!("{count} tables: {}", names.join(", ")),
+            count => format!("{count} tables: {}, …", names[..LABEL_TABLES_MAX].join(", ")),
+        };
+        if has_system { format!("system and {tables}") } else { tables }
     }
 }
 
@@ -168,8 +178,8 @@ impl Snapshot {
         let view = |status: RegionStatus| {
             let (region, load) = (status.region?, status.load.unwrap_or_default());
             let range = KeyRange::from(region.range?);
-            let label = *numbers.entry(tables.label(&range)).or_insert_with_key(|label| {
-                labels.push(Arc::from(*label));
+            let label = *numbers.entry(tables.label(&range)).or_insert_with_key(|label: &String| {
+                labels.push(Arc::from(label.as_str()));
                 labels.len() - 1
             });
             let stores = |learners: bool| {
@@ -249,13 +259,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_is_labelled_by_its_first_table() {
+    fn a_range_is_labelled_by_all_its_tables() {
         let tables = TableNames::new([(105, "b".to_owned()), (101, "a".to_owned())].into_iter());
         let prefix = |id| keyspace::table_prefix(keyspace::SQL_KEYSPACE, id);
         let range = |from, to| KeyRange { start: prefix(from), end: prefix(to) };
         assert_eq!(Vec::from_iter(tables.within(&range(100, 200))), ["a", "b"]);
         let labels = [range(0, 101), range(101, 102), range(102, 105), range(102, 106)].map(|r| tables.label(&r));
         assert_eq!(labels, ["system", "a", "other", "b"]);
+        assert_eq!([range(101, 106), range(0, 102)].map(|r| tables.label(&r)), ["2 tables: a, b", "system and a"]);
+        let many = TableNames::new((101..110_u32).map(|id| (id, format!("t{id}"))));
+        assert_eq!(many.label(&range(100, 200)), "9 tables: t101, t102, t103, t104, …");
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! The load is recorded by key range and not by region, so that old columns stay valid after splits and merges.
 
-use std::collections::VecDeque;
+use std::{borrow::Cow, collections::VecDeque};
 
 use serde::Serialize;
 
@@ -35,8 +35,8 @@ pub struct HeatMap(VecDeque<(u64, Vec<Bucket>)>);
 /// A row of the heat map ([`Grid`]). It stands for one region, or for several adjacent ones.
 #[derive(Debug, Serialize)]
 pub struct Row<'a> {
-    /// The display name of the row's first region.
-    pub label: &'a str,
+    /// The display name of the row's regions. If their names differ, it has the first and the last.
+    pub label: Cow<'a, str>,
     /// The id of the row's first region.
     pub region: u64,
     /// The number of regions that the row covers.
@@ -72,6 +72,15 @@ fn start_of(group: &[RegionView]) -> &[u8] {
     &key[..key.len().min(KEY_BYTES_MAX)]
 }
 
+fn label_of<'a>(group: &[RegionView], snapshot: &'a Snapshot) -> Cow<'a, str> {
+    let first: &str = &snapshot.labels[group[0].label];
+    if group.iter().all(|region| region.label == group[0].label) {
+        return Cow::Borrowed(first);
+    }
+    let last: &str = &snapshot.labels[group[group.len() - 1].label];
+    Cow::Owned(format!("{} regions: {first} to {last}", group.len()))
+}
+
 impl HeatMap {
     /// Records the load in `snapshot` as a new column. Records nothing if there already is a column for the current
     /// period of [`COLUMN_MS`].
@@ -97,11 +106,8 @@ impl HeatMap {
     /// recorded, its parts share that load evenly.
     pub fn grid<'a>(&self, snapshot: &'a Snapshot) -> Grid<'a> {
         let starts: Vec<_> = groups(snapshot).map(start_of).collect();
-        let row = |group: &[RegionView]| Row {
-            label: &snapshot.labels[group[0].label],
-            region: group[0].id,
-            regions: group.len(),
-        };
+        let row =
+            |group: &[RegionView]| Row { label: label_of(group, snapshot), region: group[0].id, regions: group.len() };
         let columns = self.0.iter().map(|(at_ms, buckets)| project(*at_ms, buckets, &starts)).collect();
         Grid { rows: groups(snapshot).map(row).collect(), columns }
     }
@@ -141,6 +147,15 @@ mod tests {
         assert_eq!(reads(&split), [[5, 5, 1], [8, 4, 0]]);
         assert_eq!(reads(&merged), [[10, 1], [12, 0]]);
         assert!(map.grid(&Snapshot::default()).rows.is_empty());
+    }
+
+    #[test]
+    fn a_row_of_several_tables_is_not_named_for_the_first() {
+        let mut snapshot = example(0, &[1; 2 * ROWS_MAX]);
+        snapshot.labels.push("u".into());
+        snapshot.regions[3..].iter_mut().for_each(|region| region.label = 1);
+        let rows = HeatMap::default().grid(&snapshot).rows;
+        assert_eq!([0_usize, 1, 2].map(|at| rows[at].label.to_string()), ["t", "2 regions: t to u", "u"]);
     }
 
     #[test]

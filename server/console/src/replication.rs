@@ -73,10 +73,11 @@ impl ReplicationStatus {
         let slots = self.slots.iter().filter(|slot| slot.state == "lost");
         let subscriptions = self.subscriptions.iter().filter(|subscription| subscription.state == "failing");
         let backups = self.backup.iter().filter(|backup| backup.error.is_some());
+        let warning = |text: String, page: &'static str| Finding { severity: Severity::Warning, text, page };
         slots
             .map(|slot| format!("Replication slot {} is lost", slot.name))
             .chain(subscriptions.map(|subscription| format!("Subscription {} is failing", subscription.name)))
-            .chain(backups.map(|_| "Scheduled backups are failing".to_owned()))
-            .map(|text| Finding { severity: Severity::Warning, text, page: "replication" })
+            .map(move |text| warning(text, "replication"))
+            .chain(backups.map(move |_| warning("Scheduled backups are failing".to_owned(), "backups")))
     }
 }

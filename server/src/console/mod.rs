@@ -29,6 +29,7 @@ use platform::{channels::Channels, tls::certificate::Subject};
 use tokio::sync::Semaphore;
 use web_console::{history::History, logins::Logins, wire::Sample};
 
+pub(crate) use self::snapshots::table_names;
 use self::{guard::Site, login::Login, snapshots::Snapshots};
 use crate::process::Server;
 
@@ -100,6 +101,8 @@ pub fn router(server: &Server) -> Router<Arc<Server>> {
         .route("/api/heat_map", get(views::heat_map))
         .route("/api/charts", get(views::charts))
         .route("/api/attention", get(views::attention))
+        .route("/api/tables", get(queries::tables))
+        .route("/api/sizes", get(queries::sizes))
         .route("/api/sessions", get(queries::sessions))
         .route("/api/statements", get(queries::statements))
         .route("/api/jobs", get(queries::jobs))

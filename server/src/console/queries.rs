@@ -1,14 +1,14 @@
-//! The console API's handlers that read SQL system views: sessions, locks, statements, plans and jobs.
+//! The console API's handlers that read SQL system views: tables, sessions, locks, statements, plans and jobs.
 
 use std::sync::Arc;
 
-use axum::{body::Body, extract::State};
+use axum::{body::Body, extract::State, http::Uri};
 use serde::Deserialize;
 use web_console::attention::{Activity, LOCK_WAIT_SECONDS, TRANSACTION_MINUTES};
 
 use super::{
     login::Viewer,
-    reply::{ApiError, Reply, json, json_text, read_json},
+    reply::{ApiError, Reply, json, json_text, parameter, read_json},
     sql::{self, Identity, Work},
 };
 use crate::process::Server;
@@ -42,7 +42,27 @@ const LOCK_WAITS: &str = "\
 const STATEMENTS: &str = "\
     SELECT query_id::text, role_oid::int8, database_oid::int8, pg_get_userbyid(role_oid) AS role, datname, query, calls, rows, \
       total_ms, mean_ms, max_ms \
-    FROM flaredb.statements LEFT JOIN pg_database d ON d.oid = database_oid ORDER BY total_ms DESC";
+    FROM flaredb.statements LEFT JOIN pg_database d ON d.oid = database_oid";
+
+/// The query for the databases that accept connections, with their counters.
+const DATABASES: &str = "\
+    SELECT d.oid::int8 AS oid, d.datname AS name, d.datname = current_database() AS is_current, numbackends AS sessions, \
+      xact_commit + xact_rollback AS transactions, tup_inserted + tup_updated + tup_deleted AS writes \
+    FROM pg_database d JOIN pg_stat_database s ON s.datid = d.oid WHERE datallowconn ORDER BY d.datname";
+
+/// The query for the tables with their counters. Unlike the load of a region, these belong to one table each. The row
+/// limit cuts off the tables with the fewest rows.
+const TABLES: &str = "\
+    SELECT relid::int8 AS oid, schemaname AS schema, relname AS name, n_live_tup AS rows, \
+      seq_scan + coalesce(idx_scan, 0) AS scans, seq_scan AS full_scans, n_tup_ins + n_tup_upd + n_tup_del AS writes \
+    FROM pg_stat_user_tables ORDER BY n_live_tup DESC, relid";
+
+/// The query for the indexes with their counters, in the order of [`TABLES`].
+const INDEXES: &str = "\
+    SELECT s.indexrelid::int8 AS oid, relid::int8 AS table_oid, indexrelname AS name, indisprimary AS is_primary, \
+      idx_scan AS scans \
+    FROM pg_stat_user_indexes s JOIN pg_index i ON i.indexrelid = s.indexrelid \
+    ORDER BY pg_stat_get_live_tuples(relid) DESC, relid, s.indexrelid";
 
 const JOBS: &str = "\
     SELECT store_id, kind, table_name, state, done, total, unit, failures, left(last_error, 1024) AS last_error, \
@@ -72,14 +92,53 @@ async fn lists(server: &Server, viewer: &Viewer, queries: &[(&str, &str)]) -> Re
     value(server, viewer, format!("SELECT json_build_object({members})")).await.map(json_text)
 }
 
+/// Moves the viewer to the database in the URL's parameter `database`, if there is one. Only a superuser may leave the
+/// database of the login, because the login rules were checked for that one alone.
+fn in_requested_database(mut viewer: Viewer, uri: &Uri) -> Result<Viewer, ApiError> {
+    if let Some(database) = parameter::<String>(uri, "database") {
+        if database != viewer.identity.database && !viewer.is_admin() {
+            return Err(ApiError::forbidden("log in to that database to see its tables"));
+        }
+        viewer.identity.database = database;
+    }
+    Ok(viewer)
+}
+
+/// `GET /api/tables?database=NAME`: returns the counters of all databases, and of the tables and indexes of one.
+pub(super) async fn tables(State(server): State<Arc<Server>>, viewer: Viewer, uri: Uri) -> Reply {
+    let viewer = in_requested_database(viewer, &uri)?;
+    lists(&server, &viewer, &[("databases", DATABASES), ("tables", TABLES), ("indexes", INDEXES)]).await
+}
+
+/// `GET /api/sizes?database=NAME`: returns the sizes of what [`tables`] lists. It is a request of its own, because the
+/// stores read small tables to measure them.
+pub(super) async fn sizes(State(server): State<Arc<Server>>, viewer: Viewer, uri: Uri) -> Reply {
+    let viewer = in_requested_database(viewer, &uri)?;
+    let measure = |function: &str, query: &str| {
+        format!("SELECT oid, {function}(oid::oid) AS bytes FROM ({query} LIMIT {ROWS_MAX}) l")
+    };
+    let databases = measure("pg_database_size", DATABASES);
+    let (tables, indexes) = (measure("pg_table_size", TABLES), measure("pg_table_size", INDEXES));
+    let queries = [("databases", databases.as_str()), ("tables", tables.as_str()), ("indexes", indexes.as_str())];
+    lists(&server, &viewer, &queries).await
+}
+
 /// `GET /api/sessions`: returns the SQL sessions and their lock waits.
 pub(super) async fn sessions(State(server): State<Arc<Server>>, viewer: Viewer) -> Reply {
     lists(&server, &viewer, &[("sessions", SESSIONS), ("waits", LOCK_WAITS)]).await
 }
 
-/// `GET /api/statements`: returns the statement statistics, sorted by total time.
-pub(super) async fn statements(State(server): State<Arc<Server>>, viewer: Viewer) -> Reply {
-    lists(&server, &viewer, &[("statements", STATEMENTS)]).await
+/// `GET /api/statements?search=TEXT`: returns the statistics of the statements whose text, role or database contains
+/// `TEXT` in any case, sorted by total time.
+pub(super) async fn statements(State(server): State<Arc<Server>>, viewer: Viewer, uri: Uri) -> Reply {
+    // In hexadecimal, the text cannot end its literal, whatever the role's settings are.
+    let search = hex::encode(parameter::<String>(&uri, "search").unwrap_or_default());
+    let query = format!(
+        "SELECT * FROM ({STATEMENTS}) s \
+         WHERE strpos(lower(concat_ws(' ', query, role, datname)), lower(convert_from(decode('{search}', 'hex'), 'UTF8'))) > 0 \
+         ORDER BY total_ms DESC"
+    );
+    lists(&server, &viewer, &[("statements", query.as_str())]).await
 }
 
 /// `GET /api/jobs`: returns the background jobs, and the progress of long SQL commands.

@@ -98,7 +98,7 @@ async fn fetch(server: &Server) -> Result<(Snapshot, Vec<OperatorStatus>), Strin
 }
 
 /// The tables of all databases.
-pub(super) fn table_names(catalog: &CatalogSnapshot) -> TableNames {
+pub(crate) fn table_names(catalog: &CatalogSnapshot) -> TableNames {
     let databases: Vec<_> = catalog.databases().collect();
     let name = |table: &Table| {
         let schema_in = |id| catalog::database::own(id, &table.schema);

@@ -53,6 +53,7 @@ const MAX_INBOX_BYTES: usize = 16 << 20;
 /// Maximum number of notices from functions (as by RAISE NOTICE) queued for the client. Further ones are dropped.
 const MAX_NOTICES: usize = 1000;
 /// The number of low bits of a process id that hold a per-node counter. That allows two million concurrent sessions.
+/// The console's `sessions.js` finds a session's node by the bits above them.
 const NUMBER_BITS: u32 = 21;
 /// Mask for the store id in the upper bits of a process id. The sign bit stays clear.
 const STORE_MASK: u64 = (1 << (31 - NUMBER_BITS)) - 1;

@@ -109,6 +109,7 @@ def blocked_statement(console, nodes, sql):
     console.click("1 statement is blocked for over 5 s")
     console.expect(".wait.blocked", f"wants accounts (7), blocked by {sql.info.backend_pid}")
     console.expect(".wait.blocked", "SET balance = 2")
+    console.expect("#sessions", "Store 1")
     console.click("Cancel", "//*[@id='waits']")
     console.click("Cancel statement", "//dialog")
     error = blocked.exception(DEADLINE_SECONDS)
@@ -147,11 +148,13 @@ def hostile_names(console, nodes, sql):
     pages = {
         "overview": (".chart", "total"),
         f"regions/{region}": ("#region", MARKUP),
+        "tables": ("#tables", MARKUP),
         "heat": (".tools", "requests/s"),
         "metrics": (".columns", "Free disk space"),
         "sessions": ("#sessions", MARKUP),
         "jobs": (".content", "No COPY"),
         "replication": ("#slots", "no replication slot"),
+        "backups": ("#backups", "No backups"),
         "stores": ("#stores", "Store 1"),
         "statements": ("#statements", MARKUP),
     }
@@ -159,9 +162,36 @@ def hostile_names(console, nodes, sql):
         console.driver.get(f"{console.url}#{page}")
         console.expect(selector, text)
         assert not console.driver.find_elements(By.TAG_NAME, "u"), page
+    console.driver.find_element(By.CSS_SELECTOR, "input[type=search]").send_keys(f'FROM "{MARKUP}"')
+    console.until("one statement is found", lambda: len(console.driver.find_elements(By.CSS_SELECTOR, "#statements tbody tr")) == 1)
     console.click("Plan", "//tr[contains(., 'SELECT count(*) FROM \"')]")
     console.expect("#plan", MARKUP)
     assert not console.driver.find_elements(By.TAG_NAME, "u")
+
+
+def shared_region(console, _nodes, sql):
+    # In a new cluster, the first table shares the region of the system tables, and the second has one of its own.
+    for name in ("first", "second", "idle"):
+        sql.execute(f"CREATE TABLE {name} (id int PRIMARY KEY)")
+    sql.execute("CREATE TABLE busy (id int PRIMARY KEY, n int UNIQUE)")
+    sql.execute("INSERT INTO busy SELECT n, n FROM generate_series(1, 500) n")
+
+    def cells(name):
+        return [cell.text for cell in console.driver.find_elements(By.XPATH, f"//*[@id='tables']//tr[td[1]='{name}']/td")]
+
+    def shows_writes():
+        sql.execute("UPDATE busy SET n = -n WHERE id = 1")
+        return cells("busy")[-1] not in ("–", "0")
+
+    console.log_in()
+    console.click("Tables")
+    console.expect("#tables", "busy_n_key")
+    console.expect("#tables", "KiB")
+    console.until("the writes are shown", shows_writes)
+    console.until("the other table has no size and no load", lambda: cells("idle")[2:] == ["0 B", "0", "0", "0", "0"])
+    console.click("Regions")
+    console.expect(".columns", "2 tables: idle, busy")
+    console.expect(".columns", "system and first")
 
 
 # Answers the page's requests for the snapshot with 10,000 regions on five stores.

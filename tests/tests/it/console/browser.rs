@@ -39,6 +39,11 @@ async fn markup_in_names_stays_text_on_every_page() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tables_that_share_a_region_have_their_own_size_and_load() {
+    run_scenario("shared_region", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_map_stays_usable_with_ten_thousand_regions() {
     run_scenario("large_map", 1).await;
 }

@@ -9,13 +9,15 @@ use tests::{
 
 use super::client::{Client, request};
 
-const READS: [&str; 10] = [
+const READS: [&str; 12] = [
     "/api/session",
     "/api/cluster",
     "/api/region?id=1",
     "/api/heat_map",
     "/api/charts?names=throughput,latency,errors,sessions,cpu,memory,disk_writes,disk_space",
     "/api/attention",
+    "/api/tables",
+    "/api/sizes",
     "/api/sessions",
     "/api/statements",
     "/api/jobs",
@@ -200,5 +202,32 @@ async fn keys_are_shown_only_to_roles_that_may_read_them() {
         })
         .await;
         assert_eq!(page.contains("secret"), is_shown, "{change}: {page}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_superusers_see_the_tables_of_other_databases() {
+    let (cluster, address, sql) = with_roles().await;
+    rows(&sql, "CREATE DATABASE other").await;
+    let other = connect(&(cluster.nodes()[0].connection() + " password=p dbname=other")).await.unwrap();
+    rows(&other, "CREATE TABLE elsewhere (a int)").await;
+    let (watcher, admin) =
+        (Client::log_in(&address, "watcher", "w").unwrap(), Client::log_in(&address, "postgres", "p").unwrap());
+    assert_eq!(admin.get("/api/tables?database=other").body["tables"][0]["name"], "elsewhere");
+    assert_eq!(watcher.get("/api/tables?database=postgres").body["tables"], json!([]));
+    for path in ["/api/tables?database=other", "/api/sizes?database=other"] {
+        assert_eq!(watcher.get(path).status, 403, "{path}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_search_of_statements_is_only_text() {
+    let (_cluster, address, sql) = with_roles().await;
+    rows(&sql, "CREATE EXTENSION pg_stat_statements").await;
+    rows(&sql, "SELECT 1 AS needle").await;
+    let admin = Client::log_in(&address, "postgres", "p").unwrap();
+    for (search, count) in [("NEEDLE", 1), ("x%27%20OR%20true--", 0)] {
+        let reply = admin.get(&format!("/api/statements?search={search}"));
+        assert_eq!(reply.body["statements"].as_array().map(Vec::len), Some(count), "{reply:?}");
     }
 }

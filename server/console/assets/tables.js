@@ -1,0 +1,109 @@
+// The page "Tables": the databases, and the tables and indexes of one of them, with their sizes and load.
+
+import { call, poll, state } from "./api.js";
+import { badge, bar, card, choice, fill, format, h, table } from "./dom.js";
+
+const POLL_MS = 3000;
+/** Sizes are polled rarely, because the stores read small tables to measure them. */
+const SIZES_POLL_MS = 60000;
+/** The most rows that the node sends of a list: `ROWS_MAX` in queries.rs. */
+const ROWS_MAX = 500;
+const COUNTERS = ["transactions", "scans", "full_scans", "writes"];
+const ORDERS = { Size: "bytes", Scans: "scans", Writes: "writes", Name: "name" };
+
+const byOid = (lists) => new Map(Object.values(lists).flatMap((rows) => rows.map((row) => [row.oid, row])));
+const qualifiedName = ({ schema, name }) => (schema === "public" ? name : `${schema}.${name}`);
+const count = (field) => (row) => field in row && (row[field] === null ? "–" : format.count(row[field]));
+const size = ({ bytes }) => (bytes == null ? "–" : format.bytes(bytes));
+
+/** Returns a row with its counters turned into rates per second. They are null until there is a `previous` row. */
+function withRates(row, previous, seconds) {
+  // A counter falls when it is reset, and when a node stops.
+  const rate = (name) => (previous ? Math.max(0, row[name] - previous[name]) / seconds : null);
+  return { ...row, ...Object.fromEntries(COUNTERS.filter((name) => name in row).map((name) => [name, rate(name)])) };
+}
+
+function databaseTable(databases) {
+  function name({ name, is_current }) {
+    if (is_current) return h("b", name);
+    return state.session.admin ? h("a", { href: `#tables/${encodeURIComponent(name)}` }, name) : name;
+  }
+  const columns = [
+    ["Database", name, "wrap"],
+    ["Size", size, "number"],
+    ["Sessions", count("sessions"), "number"],
+    ["Transactions/s", count("transactions"), "number"],
+    ["Rows written/s", count("writes"), "number"],
+  ];
+  return table(columns, databases, "");
+}
+
+/** The tables whose name or index contains `search`, sorted by the field `order`. Each is followed by its indexes. */
+function relationTable(tables, indexes, order, search) {
+  const indexesOf = Map.groupBy(indexes, (index) => index.table_oid);
+  const rows = tables
+    .map((row) => ({ ...row, name: qualifiedName(row) }))
+    .sort((a, b) => (order !== "name" && b[order] - a[order]) || a.name.localeCompare(b.name))
+    .map((row) => [row, ...(indexesOf.get(row.oid) ?? [])])
+    .filter((group) => group.some(({ name }) => name.toLowerCase().includes(search)))
+    .flat();
+  const measure = order === "name" ? "bytes" : order;
+  const highest = Math.max(...rows.map((row) => row[measure] ?? 0));
+  const name = (row) =>
+    row.table_oid ? h(".index", row.name, " ", row.is_primary && badge("primary key")) : h("b", row.name);
+  const columns = [
+    ["Table or index", name, "wrap"],
+    ["", (row) => row[measure] > 0 && bar(row[measure] / highest)],
+    ["Size", (row) => (row.is_primary ? h(".muted", "in the table") : size(row)), "number"],
+    ["Rows, about", count("rows"), "number"],
+    ["Scans/s", count("scans"), "number"],
+    ["Full scans/s", count("full_scans"), "number"],
+    ["Rows written/s", count("writes"), "number"],
+  ];
+  const isCut = Math.max(tables.length, indexes.length) >= ROWS_MAX;
+  return [
+    table(columns, rows, search ? "No table or index matches." : "This database has no tables."),
+    isCut && h("p.muted", `At most ${ROWS_MAX} tables and ${ROWS_MAX} indexes are listed, those with the most rows.`),
+  ];
+}
+
+/** `argument` is the URL-encoded name of a database. Without it, the page shows the database of the login. */
+export function tablesPage(signal, argument) {
+  const query = argument ? `?database=${argument}` : "";
+  let [lists, sizes, order] = [null, new Map(), ORDERS.Size];
+  let previous = { rows: new Map(), at: 0 };
+  const [databaseList, relationList, title] = [h("", { id: "databases" }), h("", { id: "tables" }), h("span")];
+  const search = h("input", { type: "search", placeholder: "Table or index", ariaLabel: "Search", oninput: show });
+  function show() {
+    if (!lists) return;
+    const [databases, tables, indexes] = lists.map((rows) => rows.map((row) => ({ ...row, ...sizes.get(row.oid) })));
+    fill(title, databases.filter((row) => row.is_current).map((row) => ` of ${row.name}`));
+    fill(databaseList, databaseTable(databases));
+    fill(relationList, relationTable(tables, indexes, order, search.value.trim().toLowerCase()));
+  }
+  poll(
+    signal,
+    () => POLL_MS,
+    async () => {
+      const answer = await call(`tables${query}`);
+      const at = performance.now();
+      const rates = (row) => withRates(row, previous.rows.get(row.oid), (at - previous.at) / 1000);
+      lists = [answer.databases, answer.tables, answer.indexes].map((rows) => rows.map(rates));
+      previous = { rows: byOid(answer), at };
+      show();
+    },
+  );
+  poll(
+    signal,
+    () => SIZES_POLL_MS,
+    async () => {
+      sizes = byOid(await call(`sizes${query}`));
+      show();
+    },
+  );
+  const orders = choice(ORDERS, order, (chosen) => {
+    order = chosen;
+    show();
+  });
+  return [card("Databases", null, databaseList), card(["Tables and indexes", title], [search, orders], relationList)];
+}
