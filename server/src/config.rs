@@ -46,7 +46,7 @@ pub struct StartOptions {
     /// The address for PostgreSQL clients [default: 127.0.0.1:5433]
     #[arg(long, value_name = "HOST:PORT")]
     pub sql_listen: Option<String>,
-    /// The HTTP address for /healthz, /readyz, /metrics and a status page [default: 127.0.0.1:8080]
+    /// The HTTP address for the web console, /healthz, /readyz and /metrics [default: 127.0.0.1:8080]
     #[arg(long, value_name = "HOST:PORT")]
     pub http_listen: Option<String>,
     /// The addresses of the nodes that initially form the cluster. Give every node the same list. A node that is not in

@@ -19,6 +19,7 @@ mod batch_calls;
 mod call_streams;
 pub mod client;
 mod incoming;
+mod key_text;
 pub mod links;
 mod public_kv;
 mod restore_database;

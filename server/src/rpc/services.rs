@@ -22,14 +22,14 @@ use proto::{
     KeyRange,
     wire::{
         AcceptRequest, AcceptResponse, CancelOperatorRequest, CancelOperatorResponse, CheckTablesRequest,
-        CheckTablesResponse, ClusterStatusRequest, ClusterStatusResponse, ClusterVersion, DiagnoseRequest,
-        DiagnoseResponse, Done, FinalizeUpgradeRequest, FindRegionRequest, FindRegionResponse, FindTableRequest,
-        FindTableResponse, GetStoresRequest, GetStoresResponse, HeartbeatRequest, HeartbeatResponse, KvRequest,
-        KvRequestBatch, KvResponse, KvResponseBatch, OperatorsRequest, OperatorsResponse, PdRequest, PdResponse,
-        PlanRequest, PlanResponse, ProbeRequest, ProbeResponse, RaftFrame, RaftStreamClosed, RegionError,
-        ResetLoginRulesRequest, ScanRegionsRequest, ScanRegionsResponse, SchedulersRequest, SchedulersResponse,
-        SetPasswordRequest, SnapshotChunk, SnapshotReceived, StoreChangeRequest, StoreChangeResponse,
-        VerifyRegionRequest, VerifyRegionResponse, VerifyRequest, VerifyResponse,
+        CheckTablesResponse, ClusterStatusRequest, ClusterStatusResponse, ClusterVersion, DescribeKeysRequest,
+        DescribeKeysResponse, DiagnoseRequest, DiagnoseResponse, Done, FinalizeUpgradeRequest, FindRegionRequest,
+        FindRegionResponse, FindTableRequest, FindTableResponse, GetStoresRequest, GetStoresResponse, HeartbeatRequest,
+        HeartbeatResponse, KvRequest, KvRequestBatch, KvResponse, KvResponseBatch, OperatorsRequest, OperatorsResponse,
+        PdRequest, PdResponse, PlanRequest, PlanResponse, ProbeRequest, ProbeResponse, RaftFrame, RaftStreamClosed,
+        RegionError, ResetLoginRulesRequest, ScanRegionsRequest, ScanRegionsResponse, SchedulersRequest,
+        SchedulersResponse, SetPasswordRequest, SnapshotChunk, SnapshotReceived, StoreChangeRequest,
+        StoreChangeResponse, VerifyRegionRequest, VerifyRegionResponse, VerifyRequest, VerifyResponse,
     },
 };
 use tonic::{Request, Response, Status, Streaming, async_trait};
@@ -38,7 +38,7 @@ use tracing::Instrument;
 use super::{
     batch_calls::answer_batches,
     call_streams::{Answers, answers},
-    snapshots,
+    key_text, snapshots,
 };
 use crate::pgwire::SqlListener;
 
@@ -217,6 +217,10 @@ impl Admin for Services {
         let found = self.gateway()?.table_range(&request.into_inner().name);
         let range = found.map_err(|error| Status::not_found(error.message.clone()))?;
         Ok(Response::new(FindTableResponse { range: Some((&range).into()) }))
+    }
+    async fn describe_keys(&self, request: Request<DescribeKeysRequest>) -> Answer<DescribeKeysResponse> {
+        let texts = key_text::describe_keys(&self.gateway()?.known_catalog(), &request.get_ref().keys);
+        Ok(Response::new(DescribeKeysResponse { texts }))
     }
     async fn verify_region(&self, request: Request<VerifyRegionRequest>) -> Answer<VerifyRegionResponse> {
         self.pd()?;

@@ -21,6 +21,8 @@ const PROBE: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 const TLS_ALERT: u8 = 0x15;
 /// The timeout for the answer to `PROBE`.
 const PROBE_PATIENCE: Duration = Duration::from_secs(2);
+/// The advice for a user who has not named a node, when none answers at the default address.
+const ENDPOINT_HINT: &str = "Name a node with --endpoint; `flaredb demo` is at --endpoint 127.0.0.1:5533 by default";
 
 /// Flags of every command that calls a node.
 #[derive(Args, Debug)]
@@ -80,9 +82,17 @@ impl EndpointOptions {
     }
 
     /// Adds the endpoint to `error`, for display to the user. If the cause is a wrong port or a TLS mismatch, the error
-    /// is replaced by a hint that says so.
+    /// is replaced by a hint that says so. If no node answers at the default address, it tells how to name another.
     pub async fn explain(&self, error: anyhow::Error) -> anyhow::Error {
-        self.mistake(&error).await.map_or(error, anyhow::Error::msg).context(format!("asking {}", self.endpoint))
+        let mistake = self.mistake(&error).await;
+        let error = match mistake {
+            Some(hint) => anyhow::Error::msg(hint),
+            None if self.endpoint == DEFAULT_LISTEN && error.is::<NoAnswer>() => {
+                anyhow::anyhow!("{error:#}. {ENDPOINT_HINT}")
+            }
+            None => error,
+        };
+        error.context(format!("asking {}", self.endpoint))
     }
 }
 

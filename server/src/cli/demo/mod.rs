@@ -109,6 +109,9 @@ async fn supervise(nodes: Arc<Nodes>, console: SocketAddr, load: &LoadOptions) -
         println!("FlareDB runs with {count} nodes. Connect with:\n");
         println!("    psql -h {} -p {} -U postgres\n", sql.ip(), sql.port());
         println!("The console, where you can stop and start nodes:\n\n    http://{console}/\n");
+        let grpc = nodes.ports()[0].grpc;
+        println!("The first node's gRPC address is {grpc}. Inspect the cluster with:\n");
+        println!("    flaredb ctl --endpoint {grpc} cluster status\n");
         println!("The logs are in {}. Ctrl-C ends the demo.", nodes.data_dir().display());
         let (router, tasks) = (proxy::router(nodes.clone(), console), Tasks::default());
         tokio::join!(http::accept(listener, router, None, &tasks), load::run(&nodes, load));

@@ -7,8 +7,8 @@ use platform::clock::SystemClock;
 use proto::{
     keyspace,
     wire::{
-        FindRegionRequest, FindRegionResponse, FindTableRequest, KeyRange, MergeRegionRequest, MoveLeaderRequest,
-        MovePeerRequest, OperatorStatus, PlanRequest, RegionEpoch, RegionStatus, ScanRegionsRequest,
+        DescribeKeysRequest, FindRegionRequest, FindRegionResponse, FindTableRequest, KeyRange, MergeRegionRequest,
+        MoveLeaderRequest, MovePeerRequest, OperatorStatus, PlanRequest, RegionEpoch, RegionStatus, ScanRegionsRequest,
         SplitRegionRequest, plan_request::Kind,
     },
 };
@@ -20,10 +20,13 @@ use crate::output::{Output, Table};
 
 /// The page size for fetching the list of regions.
 const REGIONS_PAGE: u32 = 1000;
+/// The number of regions whose boundaries are described by one call. It keeps a request with long keys below the limit
+/// of a message.
+const DESCRIBE_REGIONS_MAX: usize = 100;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum RegionCommand {
-    /// Lists regions in key order.
+    /// Lists regions in key order. `region show` and `--output json` print their keys in hexadecimal.
     List(Filter),
     /// Shows one region: its replicas, their progress, its load, and the change that PD is making to it, if any.
     Show {
@@ -216,8 +219,36 @@ async fn list(client: &mut Client, filter: &Filter, output: Output) -> anyhow::R
     }
     regions.truncate(filter.limit.unwrap_or(usize::MAX));
     let mut table = regions_table();
-    regions.iter().for_each(|region| table.row(region_row(region)));
+    for page in regions.chunks(DESCRIBE_REGIONS_MAX) {
+        let bounds = if output == Output::Table { readable_bounds(client, page).await } else { Vec::new() };
+        let mut bounds = bounds.into_iter();
+        for region in page {
+            let mut row = region_row(region);
+            // The second and third columns are the start and the end.
+            for (cell, text) in row[1..3].iter_mut().zip(&mut bounds) {
+                *cell = Value::String(text);
+            }
+            table.row(row);
+        }
+    }
     Ok(table.render(output))
+}
+
+/// Returns the start and then the end of each region, as a table's name and the values of a key. Returns nothing if the
+/// node cannot tell, because it runs an older release or does not serve SQL yet.
+async fn readable_bounds(client: &mut Client, regions: &[RegionStatus]) -> Vec<String> {
+    let mut keys = Vec::new();
+    for status in regions {
+        let range = status.region.as_ref().and_then(|region| region.range.clone()).unwrap_or_default();
+        keys.extend([range.start_key, range.end_key]);
+    }
+    let Ok(response) = client.describe_keys(DescribeKeysRequest { keys }).await else { return Vec::new() };
+    let printable = |(text, unbounded): (String, &str)| match text.is_empty() {
+        true => unbounded.to_owned(),
+        // Users choose names and keys, which must not control the administrator's terminal.
+        false => text.replace(char::is_control, "?"),
+    };
+    response.into_inner().texts.into_iter().zip(["first key", "last key"].into_iter().cycle()).map(printable).collect()
 }
 
 pub(crate) async fn scan(client: &mut Client, mut range: KeyRange) -> anyhow::Result<Vec<RegionStatus>> {

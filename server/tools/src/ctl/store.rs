@@ -4,16 +4,18 @@ use anyhow::{bail, ensure};
 use clap::Subcommand;
 use kv::Clock;
 use platform::clock::SystemClock;
-use proto::wire::{GetStoresRequest, StoreChange, StoreChangeRequest, StoreChangeResponse, StoreState, StoreStatus};
+use proto::wire::{
+    GetStoresRequest, Store, StoreChange, StoreChangeRequest, StoreChangeResponse, StoreState, StoreStatus,
+};
 use raftstore::MonotonicClock;
 use serde_json::json;
 
 use super::{Client, LOOK_AGAIN_AFTER, WaitOptions, said};
-use crate::output::{Output, Table};
+use crate::output::{Output, Table, human_bytes};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum StoreCommand {
-    /// Lists all stores.
+    /// Lists all stores. `store show` and `--output json` have more fields.
     List,
     /// Shows one store.
     Show {
@@ -45,7 +47,8 @@ pub(super) async fn run(client: &mut Client, verb: &StoreCommand, output: Output
     let changed = match verb {
         StoreCommand::List => {
             let stores = client.list_stores(GetStoresRequest {}).await.map_err(said)?.into_inner().stores;
-            return Ok(stores_table(&stores).render(output));
+            let table = if output == Output::Table { summary_table(&stores) } else { stores_table(&stores) };
+            return Ok(table.render(output));
         }
         StoreCommand::Show { id } => {
             let mut all = client.list_stores(GetStoresRequest {}).await.map_err(said)?.into_inner().stores;
@@ -106,6 +109,38 @@ async fn drain(client: &mut Client, id: u64, patience: WaitOptions) -> anyhow::R
     }
 }
 
+fn state_name(store: &Store) -> String {
+    store.state().as_str_name().trim_start_matches("STORE_STATE_").to_lowercase()
+}
+
+fn labels(store: &Store) -> Vec<String> {
+    let mut labels: Vec<_> = store.labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
+    labels.sort_unstable();
+    labels
+}
+
+/// The main fields of each store, few enough for a terminal.
+fn summary_table(stores: &[StoreStatus]) -> Table {
+    let mut table =
+        Table::new(&["id", "address", "state", "regions", "leaders", "free", "cpu", "requests/s", "release", "labels"]);
+    for status in stores {
+        let store = status.store.clone().unwrap_or_default();
+        table.row(vec![
+            json!(store.id),
+            json!(store.address),
+            json!(state_name(&store)),
+            json!(status.regions),
+            json!(status.leaders),
+            json!(human_bytes(status.available_bytes)),
+            json!(format!("{}%", status.cpu_percent)),
+            json!(status.load.as_ref().map_or(0, |load| load.reads_per_s + load.writes_per_s)),
+            json!(store.reported_build().release),
+            json!(labels(&store)),
+        ]);
+    }
+    table
+}
+
 pub(crate) fn stores_table(stores: &[StoreStatus]) -> Table {
     let mut table = Table::new(&[
         "id",
@@ -129,20 +164,17 @@ pub(crate) fn stores_table(stores: &[StoreStatus]) -> Table {
     for status in stores {
         let store = status.store.clone().unwrap_or_default();
         let snapshots = status.snapshots.unwrap_or_default();
-        let state = StoreState::try_from(store.state).unwrap_or(StoreState::Up).as_str_name();
-        let mut labels: Vec<_> = store.labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
-        labels.sort_unstable();
         table.row(vec![
             json!(store.id),
             json!(store.address),
-            json!(state.trim_start_matches("STORE_STATE_").to_lowercase()),
+            json!(state_name(&store)),
             json!(status.regions),
             json!(status.leaders),
             json!(status.silent_ms),
             json!(store.sql_address),
             json!(store.http_address),
             json!(status.available_bytes),
-            json!(labels),
+            json!(labels(&store)),
             json!(status.load.as_ref().map_or(0, |l| l.reads_per_s + l.writes_per_s)),
             json!(status.cpu_percent),
             json!(status.slow_score),

@@ -1,6 +1,8 @@
 //! Region splits through SQL on a real process, checked with `flaredb.regions` and EXPLAIN.
 
-use tests::cluster::{Cluster, rows};
+use std::process::Command;
+
+use tests::cluster::{Cluster, binary, output, rows};
 use tokio_postgres::{Client, SimpleQueryMessage};
 
 #[tokio::test]
@@ -51,6 +53,28 @@ async fn explained(client: &Client, sql: &str) -> String {
         _ => None,
     };
     messages.iter().filter_map(line).collect::<Vec<_>>().join("\n")
+}
+
+#[tokio::test]
+async fn explain_the_view_and_ctl_agree_after_a_split() {
+    let cluster = Cluster::start_ready(1).await;
+    let node = &cluster.nodes()[0];
+    let client = node.connect().await.expect("the cluster is ready");
+    rows(&client, "CREATE TABLE account (id bigint PRIMARY KEY); INSERT INTO account VALUES (2500)").await;
+    rows(&client, "ALTER TABLE account SPLIT AT VALUES (1000), (2000)").await;
+    let plan = explained(&client, "SELECT * FROM account WHERE id = 2500").await;
+    let region = rows(&client, "SELECT region_id FROM flaredb.regions WHERE start_pretty = '(2000)'").await;
+    assert!(plan.contains(&format!("Region {region} on")), "{region} is not in\n{plan}");
+    let count = "SELECT count(*) FROM flaredb.regions WHERE 'account' = ANY (string_to_array(table_names, ','))";
+    assert_eq!(rows(&client, count).await, "3");
+
+    let ctl = |arguments: &[&str]| {
+        output(Command::new(binary()).args(["ctl", "--endpoint", &node.address()]).args(arguments)).expect("ctl")
+    };
+    let regions = ctl(&["region", "list", "--table", "account"]);
+    assert!(regions.lines().count() == 4 && regions.matches("account (1000)").count() == 2, "{regions}");
+    let stores = ctl(&["store", "list"]);
+    assert!(stores.contains("iB") && stores.lines().all(|line| line.len() <= 120), "{stores}");
 }
 
 #[tokio::test]
