@@ -82,7 +82,7 @@ impl JobScheduler {
     }
 }
 
-/// Returns whether the job `other` makes the new job `new_job` unnecessary. That takes the same work on another node, which
+/// Returns whether the job `other` makes `new_job` unnecessary. That takes the same work on another node, which
 /// has begun first, or has succeeded less than `interval` ago.
 pub(crate) fn supersedes(other: &JobStatus, new_job: &JobStatus, interval: Duration) -> bool {
     if other.store_id == new_job.store_id || other.kind != new_job.kind || other.key != new_job.key {
