@@ -55,24 +55,21 @@ mod transaction;
 pub mod utility;
 pub(crate) mod walsender;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use catalog::{
     Database, LeasedCatalog,
     error::{SqlError, SqlResult},
-    table_locks::SessionId,
 };
 use futures::{FutureExt, future::BoxFuture};
-use gateway::{Gateway, backend::Backend, cancel::CancelToken, config::Startup, table_locks::TableLocks, thread};
+use gateway::{Gateway, backend::Backend, cancel::CancelToken, config::Startup, thread};
 use kv::Instant;
 use proto::wire::SessionState;
 
 use self::{
     copy::CopyIn,
     protocol::{
-        batch::Batch,
-        portal::{Portal, PreparedStatement},
-        simple::Queue,
+        batch::Batch, outbox::Outbox, portals::Portals, prepared_statements::PreparedStatements, simple::Queue,
     },
     settings::Settings,
     transaction::{State, Transaction},
@@ -131,12 +128,11 @@ pub struct Session {
     backend: Arc<Backend>,
     settings: Settings,
     transaction: Transaction,
-    statements: BTreeMap<String, Arc<PreparedStatement>>,
-    portals: BTreeMap<String, Portal>,
+    statements: PreparedStatements,
+    portals: Portals,
     active: ActiveWork,
     copy_in: Option<Box<CopyIn>>,
-    notices: Vec<SqlError>,
-    changes: Vec<(String, String)>,
+    outbox: Outbox,
     deadline: Option<Instant>,
     /// Whether the session has created temporary objects.
     has_temporary: bool,
@@ -153,44 +149,20 @@ impl Session {
     ) -> SqlResult<Self> {
         let gateway = Arc::clone(node.gateway());
         let backend = gateway.enter((startup, role, database), &catalog);
-        let me = SessionId { gateway: gateway.id(), pid: backend.pid };
-        let tables = TableLocks::new(gateway.config().clone(), Arc::clone(&catalog), me);
-        let database = catalog::oids::database(backend.database.id);
-        let counters = table::counters::SessionCounters::new(Arc::clone(gateway.counters()), database);
-        let transaction = Transaction {
-            state: State::Idle,
-            fence: catalog.fence(backend.pid),
-            tables,
-            message_us: None,
-            routines: Default::default(),
-            active_queries: Vec::new(),
-            fills: Default::default(),
-            has_lasting_effect: false,
-            is_speculative: false,
-            nextval_calls: 0,
-            snapshot_catalog: None,
-            old_snapshots: Default::default(),
-
-            round_trips: None,
-            cumulative: functions::cumulative_statistics::CumulativeStatistics::new(
-                counters,
-                gateway.spill_space(&backend),
-            ),
-            lock_release: None,
-        };
+        let transaction = Transaction::new(&gateway, &catalog, &backend);
         let mut session = Session {
             node,
             gateway,
             catalog,
-            changes: Vec::new(),
+
             settings: Settings::default(),
             backend,
             transaction,
-            statements: BTreeMap::new(),
-            portals: BTreeMap::new(),
+            statements: PreparedStatements::default(),
+            portals: Portals::default(),
             active: ActiveWork::Nothing,
             copy_in: None,
-            notices: Vec::new(),
+            outbox: Outbox::default(),
             deadline: None,
             has_temporary: false,
             schema_changes: 0,
@@ -222,11 +194,11 @@ impl Session {
     ///
     /// The statement may have stopped anywhere, so the whole transaction is rolled back, with its savepoints.
     pub fn recover_from_panic(&mut self) -> SqlError {
-        let modes = self.transaction.modes().filter(|_| self.in_block());
+        let modes = self.transaction.modes().filter(|_| self.transaction.in_block());
         (self.active, self.copy_in) = (ActiveWork::Nothing, None);
         (self.transaction.active_queries, self.transaction.fills) = Default::default();
-        self.leave_frames(0);
-        self.end_portals();
+        self.settings.leave_frames(0);
+        self.portals.close_unheld();
         self.rollback();
         if let Some(modes) = modes {
             self.transaction.state = transaction::State::Failed { explicit: true, kept: None, modes };
@@ -295,22 +267,16 @@ impl Session {
     pub fn client_encoding(&self) -> pg::Encoding {
         self.settings.typed.client_encoding
     }
-    /// Moves the notices of a command, which follow the first `earlier` ones, behind those that functions have raised.
-    fn order_notices(&mut self, earlier: usize) {
-        let own = self.notices.split_off(earlier.min(self.notices.len()));
-        own.into_iter().for_each(|notice| self.backend.notice(notice));
-    }
     /// Takes the notices raised since the last call. They must be sent before the next response.
     pub fn take_notices(&mut self) -> Vec<SqlError> {
-        let mut notices = std::mem::take(&mut self.notices);
-        notices.extend(self.backend.take_notices());
+        let mut notices = self.outbox.take_notices(&self.backend);
         notices.retain(|notice| self.settings.shows(notice.severity));
         notices
     }
     /// Returns the changed settings to send as ParameterStatus messages, and clears that list. The first call returns
     /// all settings that are reported to clients.
     pub fn take_parameter_changes(&mut self) -> Vec<(String, String)> {
-        let changes = std::mem::take(&mut self.changes);
+        let changes = self.outbox.take_parameter_changes();
         if let Some((_, name)) = changes.iter().rfind(|(setting, _)| setting == "application_name") {
             self.backend.set_application_name(name);
         }

@@ -112,11 +112,11 @@ impl CopyInsert {
         let options =
             QueryOptions { scope: CallScope::of_copy(Arc::new(Mutex::new(self.rows))), ..QueryOptions::default() };
         let count = session.start_query(&query, Vec::new(), options).and_then(|mut running| {
-            session.fetch_rows(&mut running, |_, _| Ok(true))?;
+            running.fetch_rows(session, |_, _| Ok(true))?;
             // AFTER triggers see the final progress.
             let writes = &running.executor.state.writes;
             session.backend.set_copied_rows(writes.row_count, received_rows.saturating_sub(writes.input_rows));
-            session.finish_query(&mut running)
+            running.finish(session)
         });
         session.return_sequence_values().and(count.map_err(SqlError::without_position))
     }

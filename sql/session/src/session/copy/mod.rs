@@ -121,6 +121,42 @@ impl CopyOut {
         self.count += batch.len() as u64;
         Ok(())
     }
+
+    /// Returns the next protocol response of a COPY TO; `None` after the last one.
+    pub(super) fn next_step<'a>(&'a mut self, session: &'a mut Session) -> BoxFuture<'a, SqlResult<Option<Step>>> {
+        Box::pin(async move {
+            loop {
+                match self.stage {
+                    Stage::Response => {
+                        self.stage = Stage::Rows;
+                        let (columns, binary) = (self.writer.width() as i16, self.writer.is_binary());
+                        return Ok(Some(Step::CopyOut(CopyFormat { columns, binary })));
+                    }
+                    Stage::Rows => {
+                        match session.advance(&mut self.query, &mut Some(ROWS_AT_ONCE as u64)).await? {
+                            Some(Step::Rows(batch)) => {
+                                self.write(&batch)?;
+                                session.backend.progresses(batch.len(), 0);
+                            }
+                            _ => {
+                                self.writer.finish();
+                                self.stage = Stage::End;
+                            }
+                        }
+                        if let Some(data) = self.writer.take() {
+                            session.backend.progresses(0, data.iter().map(|message| message.len()).sum());
+                            return Ok(Some(Step::CopyData(data)));
+                        }
+                    }
+                    Stage::End => {
+                        self.stage = Stage::Tag;
+                        return Ok(Some(Step::CopyEnd));
+                    }
+                    Stage::Tag => return Ok(None),
+                }
+            }
+        })
+    }
 }
 
 impl CopyIn {
@@ -140,6 +176,119 @@ impl CopyIn {
             Sink::Bulk(_) | Sink::Buffer | Sink::Insert(_) | Sink::Refusal(_) => ROWS_AT_ONCE,
             Sink::Undecided => staging::LEAST_ROWS,
         }
+    }
+
+    async fn parse_rows(&mut self, session: &mut Session) -> SqlResult<()> {
+        session.backend.cancel.check()?;
+        if let Sink::Refusal(error) = &self.sink {
+            return Err(error.clone());
+        }
+        let mut read = 0;
+        while let Some(row) = self.input.next_row()? {
+            read += 1;
+            if let Sink::Insert(insert) = &mut self.sink {
+                insert.count(&row, &self.settings);
+            }
+            self.rows.push(row);
+            if self.rows.len() >= self.rows_at_once() {
+                self.store_rows(session).await?;
+            }
+        }
+        match &self.sink {
+            Sink::Insert(insert) => session.backend.set_copied_rows(insert.accepted_rows, insert.excluded_rows),
+            _ => session.backend.progresses(read, 0),
+        }
+        match self.unstored > BYTES_AT_ONCE {
+            true => self.store_rows(session).await,
+            false => Ok(()),
+        }
+    }
+
+    /// Decides whether COPY FROM uses a bulk load or the transaction's write buffer. Called before any row is stored.
+    async fn choose_sink(&mut self, session: &mut Session) -> SqlResult<()> {
+        let has_many = self.rows.len() >= staging::LEAST_ROWS || self.unstored > BYTES_AT_ONCE;
+        self.sink = match session.begin_load(&self.target.table, has_many).await? {
+            Some(writer) => {
+                self.target = writer.target().clone();
+                Sink::Bulk(Box::new(writer))
+            }
+            None => Sink::Buffer,
+        };
+        Ok(())
+    }
+
+    /// Stores the rows that COPY FROM has parsed so far: by a bulk load, in the write buffer, or for a later INSERT.
+    async fn store_rows(&mut self, session: &mut Session) -> SqlResult<()> {
+        if matches!(self.sink, Sink::Undecided) {
+            self.choose_sink(session).await?;
+        }
+        let mut rows = std::mem::take(&mut self.rows);
+        self.unstored = 0;
+        if rows.is_empty() {
+            return Ok(());
+        }
+        if let Sink::Insert(insert) = &mut self.sink {
+            return rows.iter().try_for_each(|row| insert.push(row));
+        }
+        self.count += rows.len() as u64;
+        if let Some(at) = self.target.table.row_id() {
+            for row in &mut rows {
+                row[at] = Datum::Int8(session.gateway.row_ids().next().await?);
+            }
+        }
+        for (at, sequence, stored) in &self.drawn {
+            let values = session.backend.sequences.next(sequence, rows.len()).await?;
+            for (row, value) in rows.iter_mut().zip(values) {
+                row[*at] = stored.eval(&Env::of_row(&[Datum::Int8(value)]))?;
+            }
+        }
+        let is_line_by_line = self.rows_at_once() == 1;
+        if is_line_by_line {
+            self.input.skip_checks();
+        }
+        match &mut self.sink {
+            Sink::Bulk(writer) => {
+                for row in &rows {
+                    writer.push(row, &self.settings).await.map_err(|error| {
+                        let is_of_line =
+                            is_line_by_line && rows.len() == 1 && error.sqlstate != SqlState::UNIQUE_VIOLATION;
+                        if is_of_line { self.input.in_line(error) } else { error }
+                    })?;
+                }
+            }
+            _ => session.copy_buffer(&self.target, &rows, self.single).await?,
+        }
+        session.transaction.cumulative.counters.wrote(Counter::Inserted, &self.target.table, rows.len() as u64);
+        if self.target.table.checks_new_rows() {
+            let (state, (reader, _)) = (session.links("COPY FROM STDIN")?, session.reader().await?);
+            let integrity = ConstraintEnforcer { reader: &reader, state: &state };
+            rows.iter().try_for_each(|row| {
+                integrity.queue_row(&mut self.checks, &self.target.table, RowChange::Insert(row))
+            })?;
+        }
+        Ok(())
+    }
+
+    async fn finish(&mut self, session: &mut Session) -> SqlResult<()> {
+        self.input.finish();
+        self.parse_rows(session).await?;
+        self.store_rows(session).await?;
+        match std::mem::replace(&mut self.sink, Sink::Buffer) {
+            Sink::Bulk(writer) => session.end_load(*writer).await?,
+            Sink::Insert(insert) => {
+                gateway::thread::enter().await?;
+                self.count = insert.run(session)?;
+            }
+            Sink::Undecided | Sink::Buffer | Sink::Refusal(_) => {}
+        }
+        if self.checks.is_empty() {
+            return Ok(());
+        }
+        let (state, (reader, _)) = (session.links("COPY FROM STDIN")?, session.reader().await?);
+        session
+            .guard()
+            .run(ConstraintEnforcer { reader: &reader, state: &state }.enforce(&mut self.checks, &self.settings))
+            .await
     }
 }
 
@@ -203,42 +352,6 @@ impl Session {
         Ok(CopyOut { query, writer, stage: Stage::Response, count: 0 })
     }
 
-    /// Returns the next protocol response of a COPY TO; `None` after the last one.
-    pub(super) fn next_copied<'a>(&'a mut self, copy: &'a mut CopyOut) -> BoxFuture<'a, SqlResult<Option<Step>>> {
-        Box::pin(async move {
-            loop {
-                match copy.stage {
-                    Stage::Response => {
-                        copy.stage = Stage::Rows;
-                        let (columns, binary) = (copy.writer.width() as i16, copy.writer.is_binary());
-                        return Ok(Some(Step::CopyOut(CopyFormat { columns, binary })));
-                    }
-                    Stage::Rows => {
-                        match self.advance(&mut copy.query, &mut Some(ROWS_AT_ONCE as u64)).await? {
-                            Some(Step::Rows(batch)) => {
-                                copy.write(&batch)?;
-                                self.backend.progresses(batch.len(), 0);
-                            }
-                            _ => {
-                                copy.writer.finish();
-                                copy.stage = Stage::End;
-                            }
-                        }
-                        if let Some(data) = copy.writer.take() {
-                            self.backend.progresses(0, data.iter().map(|message| message.len()).sum());
-                            return Ok(Some(Step::CopyData(data)));
-                        }
-                    }
-                    Stage::End => {
-                        copy.stage = Stage::Tag;
-                        return Ok(Some(Step::CopyEnd));
-                    }
-                    Stage::Tag => return Ok(None),
-                }
-            }
-        })
-    }
-
     /// Tries to take the table locks of a COPY. Returns `false` after a wait or a catalog change; the caller must then
     /// resolve the tables again.
     async fn enter_tables(&mut self, tables: &[(u32, Mode)]) -> SqlResult<bool> {
@@ -247,14 +360,14 @@ impl Session {
             State::Open(open) => open.pending.as_ref().map_or(snapshot.version, |pending| pending.base_version),
             _ => snapshot.version,
         };
-        let (catalog, fence, past) = (&self.catalog, &self.transaction.fence, self.is_past());
+        let (catalog, fence, past) = (&self.catalog, &self.transaction.fence, self.transaction.is_past());
         let entered = fence.enter(tables, past, planned, || catalog.current_version());
         fence.check()?;
         match entered {
             FenceOutcome::Yes => Ok(true),
             FenceOutcome::Blocked(table, mode) => {
                 self.snapshot_before_wait().await?;
-                let ask = self.ask("COPY");
+                let ask = self.settings.lock_request("COPY");
                 self.wait_for_table((table, mode), &ask).await.map(|_| false)
             }
             FenceOutcome::Stale => {
@@ -358,7 +471,7 @@ impl Session {
             copy.unstored += data.len();
             self.backend.progresses(0, data.len());
             copy.input.feed(data);
-            let fed = self.copy_rows(&mut copy).await;
+            let fed = copy.parse_rows(self).await;
             self.copied(copy, fed)
         })
     }
@@ -388,97 +501,6 @@ impl Session {
         }
     }
 
-    async fn copy_rows(&mut self, copy: &mut CopyIn) -> SqlResult<()> {
-        self.backend.cancel.check()?;
-        if let Sink::Refusal(error) = &copy.sink {
-            return Err(error.clone());
-        }
-        let mut read = 0;
-        while let Some(row) = copy.input.next_row()? {
-            read += 1;
-            if let Sink::Insert(insert) = &mut copy.sink {
-                insert.count(&row, &copy.settings);
-            }
-            copy.rows.push(row);
-            if copy.rows.len() >= copy.rows_at_once() {
-                self.store_copied(copy).await?;
-            }
-        }
-        match &copy.sink {
-            Sink::Insert(insert) => self.backend.set_copied_rows(insert.accepted_rows, insert.excluded_rows),
-            _ => self.backend.progresses(read, 0),
-        }
-        match copy.unstored > BYTES_AT_ONCE {
-            true => self.store_copied(copy).await,
-            false => Ok(()),
-        }
-    }
-
-    /// Decides whether COPY FROM uses a bulk load or the transaction's write buffer. Called before any row is stored.
-    async fn decide(&mut self, copy: &mut CopyIn) -> SqlResult<()> {
-        let has_many = copy.rows.len() >= staging::LEAST_ROWS || copy.unstored > BYTES_AT_ONCE;
-        copy.sink = match self.begin_load(&copy.target.table, has_many).await? {
-            Some(writer) => {
-                copy.target = writer.target().clone();
-                Sink::Bulk(Box::new(writer))
-            }
-            None => Sink::Buffer,
-        };
-        Ok(())
-    }
-
-    /// Stores the rows that COPY FROM has parsed so far: by a bulk load, in the write buffer, or for a later INSERT.
-    async fn store_copied(&mut self, copy: &mut CopyIn) -> SqlResult<()> {
-        if matches!(copy.sink, Sink::Undecided) {
-            self.decide(copy).await?;
-        }
-        let mut rows = std::mem::take(&mut copy.rows);
-        copy.unstored = 0;
-        if rows.is_empty() {
-            return Ok(());
-        }
-        if let Sink::Insert(insert) = &mut copy.sink {
-            return rows.iter().try_for_each(|row| insert.push(row));
-        }
-        copy.count += rows.len() as u64;
-        if let Some(at) = copy.target.table.row_id() {
-            for row in &mut rows {
-                row[at] = Datum::Int8(self.gateway.row_ids().next().await?);
-            }
-        }
-        for (at, sequence, stored) in &copy.drawn {
-            let values = self.backend.sequences.next(sequence, rows.len()).await?;
-            for (row, value) in rows.iter_mut().zip(values) {
-                row[*at] = stored.eval(&Env::of_row(&[Datum::Int8(value)]))?;
-            }
-        }
-        let is_line_by_line = copy.rows_at_once() == 1;
-        if is_line_by_line {
-            copy.input.skip_checks();
-        }
-        match &mut copy.sink {
-            Sink::Bulk(writer) => {
-                for row in &rows {
-                    writer.push(row, &copy.settings).await.map_err(|error| {
-                        let is_of_line =
-                            is_line_by_line && rows.len() == 1 && error.sqlstate != SqlState::UNIQUE_VIOLATION;
-                        if is_of_line { copy.input.in_line(error) } else { error }
-                    })?;
-                }
-            }
-            _ => self.copy_buffer(&copy.target, &rows, copy.single).await?,
-        }
-        self.transaction.cumulative.counters.wrote(Counter::Inserted, &copy.target.table, rows.len() as u64);
-        if copy.target.table.checks_new_rows() {
-            let (state, (reader, _)) = (self.links("COPY FROM STDIN")?, self.reader().await?);
-            let integrity = ConstraintEnforcer { reader: &reader, state: &state };
-            rows.iter().try_for_each(|row| {
-                integrity.queue_row(&mut copy.checks, &copy.target.table, RowChange::Insert(row))
-            })?;
-        }
-        Ok(())
-    }
-
     async fn copy_buffer(&mut self, target: &Target, rows: &[Vec<Datum>], single: bool) -> SqlResult<()> {
         tracing::trace!(write_path = "copy");
         let txn = self.txn().await?;
@@ -494,38 +516,17 @@ impl Session {
     pub fn copy_done(&mut self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let Some(mut copy) = self.copy_in.take() else { return Err(no_copy()) };
-            let done = self.copy_end(&mut copy).await;
+            let done = copy.finish(self).await;
             let (count, single) = (copy.count, copy.single);
             self.copied(copy, done)?;
             self.copy_in = None;
             if single {
-                self.checked()?;
+                self.transaction.check_schema_current(&self.catalog)?;
                 self.commit().await?;
             }
             self.end_copy(format!("COPY {count}"));
             Ok(())
         })
-    }
-
-    async fn copy_end(&mut self, copy: &mut CopyIn) -> SqlResult<()> {
-        copy.input.finish();
-        self.copy_rows(copy).await?;
-        self.store_copied(copy).await?;
-        match std::mem::replace(&mut copy.sink, Sink::Buffer) {
-            Sink::Bulk(writer) => self.end_load(*writer).await?,
-            Sink::Insert(insert) => {
-                gateway::thread::enter().await?;
-                copy.count = insert.run(self)?;
-            }
-            Sink::Undecided | Sink::Buffer | Sink::Refusal(_) => {}
-        }
-        if copy.checks.is_empty() {
-            return Ok(());
-        }
-        let (state, (reader, _)) = (self.links("COPY FROM STDIN")?, self.reader().await?);
-        self.guard()
-            .run(ConstraintEnforcer { reader: &reader, state: &state }.enforce(&mut copy.checks, &copy.settings))
-            .await
     }
 
     /// Handles CopyFail from the client: ends the COPY with 57014.

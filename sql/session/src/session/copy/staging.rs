@@ -74,8 +74,11 @@ impl Session {
             gateway.note_garbage(garbage::Garbage::Storage(storage)).await?;
             return Ok(Some(writer(table)));
         }
-        let staged =
-            if may_stage && suits(table, self.settings.actor().replica) { self.stage(table).await? } else { None };
+        let staged = if may_stage && suits(table, self.settings.actor().replica) {
+            stage(&self.gateway, table).await?
+        } else {
+            None
+        };
         let open = self.open(false)?;
         open.staged = staged;
         Ok(open.staged.as_ref().map(|staged| writer(&staged.successor)))
@@ -88,20 +91,6 @@ impl Session {
             Some(staged) => self.adopt(staged).await,
             None => Ok(()),
         }
-    }
-
-    /// Allocates a new key prefix for a bulk load into `table`. Returns `None` unless the table is entirely empty,
-    /// without even deleted rows.
-    async fn stage(&mut self, table: &Table) -> SqlResult<Option<StagedTable>> {
-        let gateway = Arc::clone(&self.gateway);
-        if !is_blank(&gateway, table).await? {
-            return Ok(None);
-        }
-        let mut successor = foreign_key::next(table);
-        successor.reset_storage(gateway.new_ids(1).await?);
-        gateway.note_garbage(garbage::Garbage::Storage(successor.storage_id)).await?;
-        table::statistics::column::copy(gateway.client(), &[(table.storage_id, successor.storage_id)]).await?;
-        Ok(Some(StagedTable { gateway, table: Arc::clone(table), successor: Arc::new(successor), is_taken: false }))
     }
 
     /// Makes the bulk-loaded rows part of the open transaction.
@@ -150,7 +139,7 @@ impl Session {
     }
 
     async fn lock_at_once(&mut self, table: &Table) -> SqlResult<bool> {
-        let ask = TableLockRequest { wait: false, ..self.ask("the end of a bulk load") };
+        let ask = TableLockRequest { wait: false, ..self.settings.lock_request("the end of a bulk load") };
         match self.lock_id((table.id, &table.name), Mode::AccessExclusive, &ask).await {
             Err(error) if error.sqlstate == SqlState::LOCK_NOT_AVAILABLE => Ok(false),
             locked => locked.map(|()| true),
@@ -168,4 +157,22 @@ async fn is_blank(gateway: &Gateway, table: &Table) -> SqlResult<bool> {
         }
     }
     Ok(true)
+}
+
+/// Allocates a new key prefix for a bulk load into `table`. Returns `None` unless the table is entirely empty,
+/// without even deleted rows.
+async fn stage(gateway: &Arc<Gateway>, table: &Table) -> SqlResult<Option<StagedTable>> {
+    if !is_blank(gateway, table).await? {
+        return Ok(None);
+    }
+    let mut successor = foreign_key::next(table);
+    successor.reset_storage(gateway.new_ids(1).await?);
+    gateway.note_garbage(garbage::Garbage::Storage(successor.storage_id)).await?;
+    table::statistics::column::copy(gateway.client(), &[(table.storage_id, successor.storage_id)]).await?;
+    Ok(Some(StagedTable {
+        gateway: Arc::clone(gateway),
+        table: Arc::clone(table),
+        successor: Arc::new(successor),
+        is_taken: false,
+    }))
 }

@@ -14,7 +14,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, Format, PgType},
 };
-use executor::{forward_only, plan_cache::CachedQuery};
+use executor::forward_only;
 use gateway::thread;
 use pg::{CursorMotion, Fetch};
 use sqlparser::ast::{CloseCursor, Statement};
@@ -27,13 +27,12 @@ use super::{
     RowBatch, Session, Step,
     protocol::{
         output::RowBuffer,
-        portal::{
-            CursorOptions, HoldState, Portal, PreparedStatement, Progress, RunningStatement, Source, Tag, check_count,
-        },
+        portal::{CursorOptions, HoldState, Portal, PreparedStatement, Progress, RunningStatement, Source, Tag},
     },
     query::{RunningQuery, query_portal::QueryRows},
     utility::command::command_fields,
 };
+use crate::session::host::tables::PreparedSource;
 use crate::{
     field::Field,
     plan::{QueryStatement, StatementPlan},
@@ -45,13 +44,6 @@ pub(super) fn no_cursor(name: &str) -> SqlError {
 }
 
 impl Session {
-    fn check_new_cursor(&self, name: &str) -> SqlResult<()> {
-        if self.portals.contains_key(name) {
-            return Err(SqlError::new(SqlState::DUPLICATE_CURSOR, format!("cursor \"{name}\" already exists")));
-        }
-        check_count(self.portals.len(), "portals")
-    }
-
     /// Runs DECLARE. If `single` (outside of a transaction block), fails with 25P01 unless the cursor is WITH HOLD.
     pub(super) fn declare(
         &mut self,
@@ -66,15 +58,15 @@ impl Session {
             return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
         }
         if cursor.hold {
-            self.check_unrestricted("create a cursor WITH HOLD")?;
+            self.settings.check_unrestricted("create a cursor WITH HOLD")?;
         }
-        self.check_new_cursor(&cursor.name)?;
+        self.portals.check_new_name(&cursor.name)?;
         // Force the executor. A key plan (direct key accesses) cannot scroll, nor lock rows only as they are fetched.
         let command = if matches!(declare.query, Command::Sql(_)) { Command::Rows } else { declare.query.clone() };
         let prepared = self.prepare_command(cursor.query.clone(), command, types)?;
         // As in PostgreSQL, `pg_cursors` shows the client's whole query string.
-        let shown = if self.is_in_function() { text.to_owned() } else { self.backend.current_query() };
-        let named = Some(self.named_now(&shown, true));
+        let shown = if self.transaction.is_in_function() { text.to_owned() } else { self.backend.current_query() };
+        let named = Some(PreparedSource::new(&shown, true, &self.gateway));
         let mut portal = Portal {
             cursor: Some(CursorOptions { scroll: cursor.scroll, is_binary: cursor.binary, is_pinned: false }),
             hold: if cursor.hold { HoldState::Wanted } else { HoldState::No },
@@ -99,7 +91,7 @@ impl Session {
         scroll: Option<bool>,
         cached_plan: &Cell<Option<Arc<StatementPlan>>>,
     ) -> SqlResult<()> {
-        self.check_new_cursor(&name)?;
+        self.portals.check_new_name(&name)?;
         running.fix_snapshot(self)?;
         let query = Arc::clone(&running.query);
         let plan = match cached_plan.take().filter(|plan| plan.queries().iter().all(|own| Arc::ptr_eq(own, &query))) {
@@ -107,15 +99,15 @@ impl Session {
             None => Arc::new(StatementPlan::query(QueryStatement::of_cursor(Arc::clone(&query)), query.catalog())?),
         };
         cached_plan.set(Some(Arc::clone(&plan)));
-        let named = Some(self.named_now(query.text(), true));
+        let named = Some(PreparedSource::new(query.text(), true, &self.gateway));
         let prepared = Arc::new(PreparedStatement { named, ..PreparedStatement::new(query.text().to_string(), plan) });
         let mut source = QueryRows::of_cursor(query, running, scroll, &self.transaction.cumulative.spill);
         if source.query.writes {
-            self.materialize(&mut source)?;
+            source.materialize(self)?;
         }
         let running = RunningStatement {
             source: Source::Query(Box::new(source)),
-            ..RunningStatement::new(self.shape(&prepared.plan), Tag::Select)
+            ..RunningStatement::new(self.settings.row_shape(&prepared.plan), Tag::Select)
         };
         let portal = Portal {
             progress: Progress::Running(Box::new(running)),
@@ -125,37 +117,6 @@ impl Session {
         };
         self.portals.insert(name, portal);
         Ok(())
-    }
-
-    /// Generates an unused name for an unnamed cursor.
-    pub(super) fn new_cursor_name(&mut self) -> String {
-        loop {
-            self.transaction.routines.unnamed_cursors += 1;
-            let name = format!("<unnamed portal {}>", self.transaction.routines.unnamed_cursors);
-            if !self.portals.contains_key(&name) {
-                return name;
-            }
-        }
-    }
-
-    /// Pins or unpins the cursor of a PL/pgSQL FOR loop. A pinned cursor cannot be closed, and survives a COMMIT.
-    pub(super) fn pin_cursor(&mut self, name: &str, is_pinned: bool) {
-        if let Some(Portal { cursor: Some(cursor), hold, .. }) = self.portals.get_mut(name) {
-            (cursor.is_pinned, *hold) = (is_pinned, if is_pinned { HoldState::Wanted } else { HoldState::No });
-        }
-    }
-
-    /// Returns a cursor's query, or 34000 if there is no such cursor.
-    pub(super) fn cursor_query(&self, name: &str) -> SqlResult<Arc<CachedQuery>> {
-        self.portals.get(name).and_then(|portal| portal.plan.queries().last().cloned()).ok_or_else(|| no_cursor(name))
-    }
-
-    /// Returns the result formats of a simple-protocol statement: binary for FETCH from a BINARY cursor, and otherwise
-    /// an empty list, which means text.
-    pub(super) fn simple_formats(&self, command: &Command) -> Vec<Format> {
-        let Command::Fetch(fetch) = command else { return Vec::new() };
-        let cursor = self.portals.get(&fetch.name).and_then(|portal| portal.cursor);
-        Vec::from_iter(cursor.filter(|cursor| cursor.is_binary).map(|_| Format::Binary))
     }
 
     /// Returns the result columns of a FETCH, EXECUTE or SHOW; `None` for any other statement.
@@ -197,9 +158,9 @@ impl Session {
         self.with_portal(&fetch.name, |session, portal| {
             let mut left = match (portal.query_rows(), fetch.motion) {
                 (Some(source), motion) if fetch.moves => {
-                    return Ok(RunningStatement::done(format!("MOVE {}", session.move_over(source, motion)?)));
+                    return Ok(RunningStatement::done(format!("MOVE {}", source.move_over(session, motion)?)));
                 }
-                (Some(source), motion) => session.seek(source, motion)?,
+                (Some(source), motion) => source.seek(session, motion)?,
                 (None, CursorMotion::By(count @ 1..)) => count,
                 (None, _) => return Err(forward_only()),
             };
@@ -207,7 +168,7 @@ impl Session {
                 let source = Source::Cursor { name: fetch.name.clone(), left };
                 return Ok(RunningStatement {
                     source,
-                    ..RunningStatement::new(session.shape(&portal.plan), Tag::Fetch)
+                    ..RunningStatement::new(session.settings.row_shape(&portal.plan), Tag::Fetch)
                 });
             }
             let mut count = 0;
@@ -232,7 +193,7 @@ impl Session {
         let batch = self.with_portal(name, |session, portal| {
             let Some(source) = portal.query_rows() else { return session.read_other_portal(portal, left) };
             let mut buffer = RowBuffer::default();
-            session.read_rows(source, left, &mut buffer)?;
+            source.read_rows(session, left, &mut buffer)?;
             session.client_rows(&source.query, buffer, &running.shape, formats).map(Some)
         })?;
         running.ready.extend(batch);
@@ -252,14 +213,14 @@ impl Session {
                 SqlError::unsupported("FETCH in a function from a portal that is no cursor over a query")
             })?;
             if !keeps_rows {
-                return session.move_over(source, motion).map(|count| pg::host::RowBatch { values: Vec::new(), count });
+                return source.move_over(session, motion).map(|count| pg::host::RowBatch { values: Vec::new(), count });
             }
             if matches!(motion, CursorMotion::By(1)) {
-                session.read_ahead(source)?;
+                source.read_ahead(session)?;
             }
-            let (mut left, mut buffer) = (session.seek(source, motion)?, RowBuffer::default());
+            let (mut left, mut buffer) = (source.seek(session, motion)?, RowBuffer::default());
             while left != 0 {
-                session.read_rows(source, &mut left, &mut buffer)?;
+                source.read_rows(session, &mut left, &mut buffer)?;
             }
             Ok(pg::host::RowBatch { values: buffer.values, count: buffer.count as u64 })
         })
@@ -272,10 +233,10 @@ impl Session {
             let source =
                 portal.query_rows().ok_or_else(|| SqlError::internal("a loop over a portal without a query"))?;
             if most == 1 {
-                session.read_ahead(source)?;
+                source.read_ahead(session)?;
             }
             let mut buffer = RowBuffer::reusing(std::mem::take(&mut rows.values));
-            let result = session.read_rows(source, &mut most.cast_signed(), &mut buffer);
+            let result = source.read_rows(session, &mut most.cast_signed(), &mut buffer);
             (rows.values, rows.count) = (buffer.values, buffer.count as u64);
             result.map(|()| source.rows.position() <= source.rows.count())
         })
@@ -285,38 +246,13 @@ impl Session {
     pub(super) fn close_cursor(&mut self, cursor: &CloseCursor) -> SqlResult<RunningStatement> {
         match cursor {
             CloseCursor::All => {
-                Vec::from_iter(self.portals.keys().cloned()).iter().try_for_each(|name| self.drop_cursor(name))?;
+                self.portals.close_all_cursors()?;
                 Ok(RunningStatement::done("CLOSE CURSOR ALL"))
             }
             CloseCursor::Specific { name } => {
-                self.drop_cursor(&folded(name)).map(|()| RunningStatement::done("CLOSE CURSOR"))
+                self.portals.close_cursor(&folded(name)).map(|()| RunningStatement::done("CLOSE CURSOR"))
             }
         }
-    }
-
-    /// Closes a cursor. Fails with 34000 if it does not exist, and with 24000 if a PL/pgSQL FOR loop is reading it.
-    pub(super) fn drop_cursor(&mut self, name: &str) -> SqlResult<()> {
-        if self.portals.get(name).and_then(|portal| portal.cursor).is_some_and(|cursor| cursor.is_pinned) {
-            return Err(SqlError::new(SqlState("24000"), format!("cannot drop pinned portal \"{name}\"")));
-        }
-        self.portals.remove(name).map(drop).ok_or_else(|| no_cursor(name))
-    }
-
-    /// Closes all portals and cursors, except the WITH HOLD cursors of earlier transactions.
-    pub(super) fn end_portals(&mut self) {
-        self.portals.retain(|_, portal| portal.hold == HoldState::Done);
-    }
-
-    /// Closes the cursors at the end of a transaction. WITH HOLD cursors survive a commit. The cursor of a running
-    /// PL/pgSQL FOR loop survives a rollback too.
-    pub(super) fn end_cursors(&mut self, committed: bool) {
-        self.portals.retain(|_, portal| {
-            let Some(cursor) = portal.cursor else { return true };
-            if portal.hold == HoldState::Stored && (committed || cursor.is_pinned) {
-                portal.hold = HoldState::Done;
-            }
-            portal.hold == HoldState::Done
-        });
     }
 
     /// Reads and stores the remaining rows of the cursors that ROLLBACK TO would break. Called before setting a
@@ -326,25 +262,20 @@ impl Session {
         let (catalog, pending) = (self.snapshot(), self.open(false)?.pending.clone());
         let unpublished = pending.as_ref().map_or(&[][..], |pending| &pending.unpublished);
         let is_wanted = |portal: &Portal| portal.may_lock_ahead() || portal.still_reads(unpublished, &catalog);
-        self.materialize_where(is_wanted, Session::materialize).await
+        self.materialize_where(is_wanted, QueryRows::materialize).await
     }
 
     async fn materialize_where(
         &mut self,
         is_wanted: impl Fn(&Portal) -> bool,
-        materialize: fn(&mut Session, &mut QueryRows) -> SqlResult<()>,
+        materialize: fn(&mut QueryRows, &mut Session) -> SqlResult<()>,
     ) -> SqlResult<()> {
         // Search again after each cursor, because the functions in its query may have opened further cursors.
         loop {
-            let found = self
-                .portals
-                .iter_mut()
-                .filter(|(_, portal)| is_wanted(portal))
-                .find_map(|(name, portal)| portal.query_rows()?.running.as_ref().map(|_| name.clone()));
-            let Some(name) = found else { return Ok(()) };
+            let Some(name) = self.portals.find_running(&is_wanted) else { return Ok(()) };
             thread::enter().await?;
             self.with_portal(&name, |session, portal| {
-                portal.query_rows().map_or(Ok(()), |source| materialize(session, source))
+                portal.query_rows().map_or(Ok(()), |source| materialize(source, session))
             })?;
         }
     }
@@ -352,26 +283,16 @@ impl Session {
     /// Before a commit, stores the remaining rows of each WITH HOLD cursor, and closes the other portals. An error
     /// rolls the transaction back.
     pub(super) async fn hold_cursors(&mut self) -> SqlResult<()> {
-        if self.transaction.check().is_ok() && self.portals.values().any(|portal| portal.hold == HoldState::Wanted) {
+        if self.transaction.check().is_ok() && self.portals.iter().any(|(_, portal)| portal.hold == HoldState::Wanted) {
             let is_wanted = |portal: &Portal| portal.hold == HoldState::Wanted;
-            if let Err(error) = Box::pin(self.materialize_where(is_wanted, Session::materialize_for_hold)).await {
-                self.end_portals();
+            if let Err(error) = Box::pin(self.materialize_where(is_wanted, QueryRows::materialize_for_hold)).await {
+                self.portals.close_unheld();
                 self.rollback();
                 return Err(error);
             }
-            let held = self
-                .portals
-                .values_mut()
-                .filter(|portal| portal.hold == HoldState::Wanted && !matches!(portal.progress, Progress::Failed));
-            for portal in held {
-                (portal.hold, portal.savepoints) = (HoldState::Stored, 0);
-                if let Some(source) = portal.query_rows() {
-                    source.rows.hold();
-                    source.scan = None;
-                }
-            }
+            self.portals.mark_stored();
         }
-        self.portals.retain(|_, portal| matches!(portal.hold, HoldState::Stored | HoldState::Done));
+        self.portals.close_before_commit();
         Ok(())
     }
 }

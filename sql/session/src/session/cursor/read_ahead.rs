@@ -4,9 +4,9 @@
 //! can tell when they were computed.
 
 use catalog::error::SqlResult;
-use pg::{Value, host::is_about_row};
+use pg::host::is_about_row;
 
-use crate::session::{Session, protocol::portal::Portal, query::query_portal::QueryRows};
+use crate::session::{Session, query::query_portal::QueryRows};
 
 /// The number of rows that a cursor returns before it reads ahead. A further row can be costly to find, and many
 /// functions want only the first few.
@@ -14,11 +14,11 @@ const UNBATCHED_ROWS: u64 = 16;
 /// The most rows that a cursor computes at a time.
 const BATCH_ROWS: u64 = 128;
 
-impl Session {
+impl QueryRows {
     /// Stores further rows of a cursor that has passed all its stored ones, if its query allows that. The error of such
     /// a row is raised when the cursor reaches it.
-    pub(crate) fn read_ahead(&mut self, source: &mut QueryRows) -> SqlResult<()> {
-        let QueryRows { query, running: Some(running), rows, .. } = source else { return Ok(()) };
+    pub(crate) fn read_ahead(&mut self, session: &mut Session) -> SqlResult<()> {
+        let QueryRows { query, running: Some(running), rows, .. } = self else { return Ok(()) };
         if rows.position() < UNBATCHED_ROWS
             || rows.position() != rows.count()
             || !*running.may_read_ahead.get_or_insert_with(|| query.statement().is_function_of_snapshot())
@@ -27,7 +27,7 @@ impl Session {
         }
         rows.discard_passed();
         let mut left = rows.position().min(BATCH_ROWS);
-        let fetched = self.fetch_rows(running, |executor, _| {
+        let fetched = running.fetch_rows(session, |executor, _| {
             left -= 1;
             rows.store(executor.row()).map(|()| left > 0)
         });
@@ -35,19 +35,6 @@ impl Session {
             Err(error) if is_about_row(error.sqlstate.0) => running.deferred_error = Some(Box::new(error)),
             other => _ = other?,
         }
-        self.checked()
-    }
-
-    /// Moves a cursor to its next row if that is stored, and replaces `row` by it. Returns `false`, and does nothing,
-    /// in every other case.
-    pub(crate) fn next_stored_row(&mut self, name: &str, row: &mut Vec<Value>) -> SqlResult<bool> {
-        let source = self.portals.get_mut(name).and_then(Portal::query_rows);
-        let Some(QueryRows { query, rows, .. }) = source.filter(|it| it.rows.position() < it.rows.count()) else {
-            return Ok(false);
-        };
-        rows.move_to(rows.position() + 1)?;
-        rows.current(row)?;
-        rows.set_address(row.drain(query.column_types.len().min(row.len())..));
-        Ok(true)
+        session.transaction.check_schema_current(&session.catalog)
     }
 }

@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use catalog::LeasedCatalog;
 use catalog::{
     CatalogSnapshot,
     access::denied,
@@ -11,6 +12,7 @@ use catalog::{
     oids,
     types::Datum,
 };
+use gateway::Gateway;
 use proto::wire::{CountersRequest, StatementsRequest, gateway_request::Body};
 use table::{
     counters::{Counter, SessionCounters, Totals},
@@ -18,6 +20,7 @@ use table::{
     statistics::{self, Summary},
 };
 
+use crate::session::settings::Settings;
 use crate::session::{
     Session,
     settings::{FETCH_CONSISTENCY, SEARCH_PATH, TrackFunctions},
@@ -73,6 +76,31 @@ impl CumulativeStatistics {
     pub fn clear_snapshot(&mut self) {
         self.snapshot = None;
         self.values.clear();
+    }
+
+    /// Starts to time the call of a user's function if `track_functions` says so, and returns whether it does.
+    pub(crate) fn begin_tracked_call(&mut self, is_sql: bool, settings: &Settings, gateway: &Gateway) -> bool {
+        let is_tracked = match settings.typed.track_functions {
+            TrackFunctions::None => false,
+            TrackFunctions::Procedural => !is_sql,
+            TrackFunctions::All => true,
+        };
+        if is_tracked {
+            self.calls.push((gateway.config().clock.now(), Duration::ZERO));
+        }
+        is_tracked
+    }
+
+    /// Ends the innermost tracked call. It is counted for the oid `function`, which is `None` if the call has failed.
+    pub(crate) fn end_tracked_call(&mut self, function: Option<u32>, gateway: &Gateway) {
+        let (Some((started, within)), Some(oid)) = (self.calls.pop(), function) else { return };
+        let time = gateway.config().clock.now().since(started);
+        if let Some((_, of_caller)) = self.calls.last_mut() {
+            *of_caller += time;
+        }
+        self.counters.add(Counter::Calls, oid, 1);
+        self.counters.add(Counter::CallMicros, oid, time.as_micros() as u64);
+        self.counters.add(Counter::OwnCallMicros, oid, time.saturating_sub(within).as_micros() as u64);
     }
 }
 
@@ -143,10 +171,21 @@ fn exists(catalog: &CatalogSnapshot, oid: u32) -> bool {
     }
 }
 
-impl Session {
+/// The functions that read and reset the statistics, with the parts of the session that one call needs.
+pub(super) struct StatisticsFunctions<'a> {
+    cumulative: &'a mut CumulativeStatistics,
+    /// The current value of `stats_fetch_consistency`.
+    consistency: &'a str,
+    gateway: &'a Gateway,
+    leased: &'a LeasedCatalog,
+    catalog: Arc<CatalogSnapshot>,
+    database: u32,
+}
+
+impl StatisticsFunctions<'_> {
     /// Returns the transaction's statistics, having discarded what was read under another `stats_fetch_consistency`.
     fn cumulative(&mut self) -> &mut CumulativeStatistics {
-        let (own, now) = (&mut self.transaction.cumulative, self.settings.show(FETCH_CONSISTENCY).unwrap_or_default());
+        let (own, now) = (&mut *self.cumulative, self.consistency);
         if own.consistency != now {
             now.clone_into(&mut own.consistency);
             own.clear_snapshot();
@@ -169,7 +208,7 @@ impl Session {
 
     /// Returns whether the object `oid` has statistics. One that the open transaction has dropped still has them.
     fn has_statistics(&self, oid: u32) -> bool {
-        exists(&self.snapshot(), oid) || exists(&self.catalog.of(self.backend.database.id), oid)
+        exists(&self.catalog, oid) || exists(&self.leased.of(self.database), oid)
     }
 
     /// Evaluates the function `pg_stat_get_<what>`. Returns NULL for a statistic that is not tracked.
@@ -188,8 +227,8 @@ impl Session {
             _ => return Ok(Datum::Null),
         };
         if let Some(counter) = what.strip_prefix("xact_").and_then(counter_named) {
-            let count = self.transaction.cumulative.counters.get(counter, oid);
-            return Ok(shown(counter, count.filter(|_| exists(&self.snapshot(), oid))));
+            let count = self.cumulative.counters.get(counter, oid);
+            return Ok(shown(counter, count.filter(|_| exists(&self.catalog, oid))));
         }
         let key = (oid, what.to_owned());
         if let Some(known) = self.cumulative().values.get(&key) {
@@ -205,11 +244,11 @@ impl Session {
 
     fn read_statistic(&self, known: &StatisticsSnapshot, what: &str, oid: u32) -> Datum {
         if let Some(counter) = counter_named(what) {
-            let is_counting = || self.transaction.cumulative.counters.get(counter, oid).map(|_| 0);
+            let is_counting = || self.cumulative.counters.get(counter, oid).map(|_| 0);
             let count = known.totals.get(counter, oid).or_else(is_counting);
             return shown(counter, count.filter(|_| self.has_statistics(oid)));
         }
-        let catalog = self.snapshot();
+        let catalog = &self.catalog;
         let table = pg::oids::id_of(oid).and_then(|id| catalog.by_id(id));
         let summary = table.and_then(|table| known.summaries.get(&table.storage_id));
         let time = |micros: Option<u64>| micros.map_or(Datum::Null, |micros| Datum::TimestampTz(micros.cast_signed()));
@@ -233,18 +272,18 @@ impl Session {
 
     /// Implements `pg_stat_have_stats(kind, database, object)`. Fails with 22023 for an unknown kind.
     pub(crate) async fn have_statistics(&mut self, arguments: &[Datum]) -> SqlResult<Datum> {
-        if !self.snapshot().is_superuser() {
+        if !self.catalog.is_superuser() {
             return Err(denied("permission denied for function pg_stat_have_stats"));
         }
         let [database, object] = [1, 2].map(|at: usize| arguments.get(at).and_then(Datum::as_i64).unwrap_or(0) as u32);
         let Some(Datum::Text(kind)) = arguments.first() else { return Ok(Datum::Null) };
-        let is_here = database == oids::database(self.backend.database.id);
+        let is_here = database == oids::database(self.database);
         Ok(Datum::Bool(match kind.as_str().to_lowercase().as_str() {
             "database" => object == 0 && self.has_statistics(database),
             "relation" => is_here && pg::oids::table_of(object).is_some() && self.has_statistics(object),
             "function" => is_here && !self.statistic("function_calls", &[Datum::Oid(object)]).await?.is_null(),
             "replslot" => false,
-            "subscription" => self.catalog.current().subscriptions().any(|(own, _)| oids::view(own.id) == object),
+            "subscription" => self.leased.current().subscriptions().any(|(own, _)| oids::view(own.id) == object),
             known if SERVER_KINDS.contains(&known) => true,
             _ => {
                 let message = format!("invalid statistics kind: \"{}\"", kind.as_str());
@@ -256,11 +295,11 @@ impl Session {
     /// Runs `pg_stat_reset()`, `pg_stat_reset_single_…(oid)`, `pg_stat_reset_shared(target)` or
     /// `pg_stat_statements_reset(role, database, query id)` on all nodes.
     /// Fails with 42501 unless the user is a superuser.
-    pub(crate) async fn reset_statistics(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<()> {
-        if !self.snapshot().is_superuser() {
+    pub(crate) async fn reset_statistics(&self, name: &str, arguments: &[Datum]) -> SqlResult<()> {
+        if !self.catalog.is_superuser() {
             return Err(denied(format!("permission denied for function {name}")));
         }
-        let own = CountersRequest { database_id: self.backend.database.id, ..CountersRequest::default() };
+        let own = CountersRequest { database_id: self.database, ..CountersRequest::default() };
         let request = match Vec::from_iter(arguments.iter().filter_map(Datum::as_i64))[..] {
             [role, database, query_id] => {
                 let (role_oid, database_oid) = (role as u32, database as u32);
@@ -275,7 +314,9 @@ impl Session {
         let client = self.gateway.client().clone();
         Ok(client.ask_gateways(request).await.map(drop)?)
     }
+}
 
+impl Session {
     /// Counts a deadlock in `pg_stat_database`, if `error` reports one. Call it once for each error that leaves the
     /// session, for the client or for a function.
     pub fn count_error(&self, error: &SqlError) {
@@ -294,32 +335,6 @@ impl Session {
         });
     }
 
-    /// Starts to time the call of a user's function if `track_functions` says so, and returns whether it does.
-    pub(crate) fn begin_tracked_call(&mut self, is_sql: bool) -> bool {
-        let is_tracked = match self.settings.typed.track_functions {
-            TrackFunctions::None => false,
-            TrackFunctions::Procedural => !is_sql,
-            TrackFunctions::All => true,
-        };
-        if is_tracked {
-            self.transaction.cumulative.calls.push((self.gateway.config().clock.now(), Duration::ZERO));
-        }
-        is_tracked
-    }
-
-    /// Ends the innermost tracked call. It is counted for the oid `function`, which is `None` if the call has failed.
-    pub(crate) fn end_tracked_call(&mut self, function: Option<u32>) {
-        let own = &mut self.transaction.cumulative;
-        let (Some((started, within)), Some(oid)) = (own.calls.pop(), function) else { return };
-        let time = self.gateway.config().clock.now().since(started);
-        if let Some((_, of_caller)) = own.calls.last_mut() {
-            *of_caller += time;
-        }
-        own.counters.add(Counter::Calls, oid, 1);
-        own.counters.add(Counter::CallMicros, oid, time.as_micros() as u64);
-        own.counters.add(Counter::OwnCallMicros, oid, time.saturating_sub(within).as_micros() as u64);
-    }
-
     /// Adds a completed statement to `pg_stat_statements`. Its row count is taken from the command tag.
     pub(crate) fn count_statement(&self, sql: &str, tag: &str, started: kv::Instant) {
         let rows = tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0);
@@ -331,5 +346,16 @@ impl Session {
             rows,
             self.gateway.config().clock.now().since(started),
         );
+    }
+
+    pub(super) fn statistics_functions(&mut self) -> StatisticsFunctions<'_> {
+        StatisticsFunctions {
+            catalog: self.snapshot(),
+            cumulative: &mut self.transaction.cumulative,
+            consistency: self.settings.show(FETCH_CONSISTENCY).unwrap_or_default(),
+            gateway: &self.gateway,
+            leased: &self.catalog,
+            database: self.backend.database.id,
+        }
     }
 }

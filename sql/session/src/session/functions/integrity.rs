@@ -67,7 +67,7 @@ impl Session {
     }
 
     async fn check_table(&mut self, oid: u32) -> SqlResult<Vec<Fault>> {
-        if self.is_past() {
+        if self.transaction.is_past() {
             return Err(SqlError::unsupported(format!("{FUNCTION} AS OF SYSTEM TIME")));
         }
         loop {
@@ -85,7 +85,7 @@ impl Session {
                 let (guard, evaluator) = (self.guard(), SessionEvaluator::for_indexes(self, table));
                 let faults =
                     guard.run(integrity::check(&catalog, &reader, &settings, &evaluator, table.id).boxed()).await?;
-                return self.checked().map(|()| faults);
+                return self.transaction.check_schema_current(&self.catalog).map(|()| faults);
             }
         }
     }

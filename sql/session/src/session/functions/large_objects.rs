@@ -10,6 +10,7 @@ use catalog::{
     types::Datum,
 };
 use ddl::access::grant;
+use gateway::cancel::StatementGuard;
 use pg::access::{AccessChange, ObjectName};
 use proto::version::Feature;
 
@@ -132,7 +133,8 @@ impl Session {
                 let objects = self.large_objects().await?;
                 let metadata = self.permitted(&objects, oid, acl::SELECT).await?;
                 let data =
-                    self.read_large_object(&objects, (oid, &metadata), position(number(1), "seek")?, length).await?;
+                    read_large_object(&self.guard(), &objects, (oid, &metadata), position(number(1), "seek")?, length)
+                        .await?;
                 Ok(Datum::Bytea(data.into()))
             }
             "lo_put" => {
@@ -171,7 +173,7 @@ impl Session {
     /// transaction keeps a snapshot that is older than the object's last change.
     async fn lock_large_object(&mut self, oid: u32) -> SqlResult<LargeObjects> {
         let keys = [large_object::metadata_key(self.backend.database.id, oid)];
-        let lock = self.ask("a large object").row_lock(kv::RowLockMode::Update);
+        let lock = self.settings.lock_request("a large object").row_lock(kv::RowLockMode::Update);
         let (begun, guard) = (self.begun().await?, self.guard());
         let locked = guard.run(async { Ok(begun.lock_rows(&keys, &lock).await?) }).await?;
         let txn = self.txn().await?;
@@ -256,22 +258,6 @@ impl Session {
         open.large_objects.add(Descriptor { oid, position: 0, snapshot, savepoints }).map(Datum::Int4)
     }
 
-    /// Reads at most `most` bytes from `offset`.
-    async fn read_large_object(
-        &mut self,
-        objects: &LargeObjects,
-        (oid, metadata): (u32, &Metadata),
-        offset: u64,
-        most: u64,
-    ) -> SqlResult<Vec<u8>> {
-        let length = metadata.length.saturating_sub(offset).min(most);
-        if length > MAX_READ_BYTES {
-            return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "large object read request is too large"));
-        }
-        self.guard().check(length as usize)?;
-        objects.read(oid, offset, length as usize).await
-    }
-
     /// Implements `loread(number, amount)` and `lo_lseek(number, amount, whence)`.
     async fn read_or_seek(&mut self, name: &str, number: i64, (amount, whence): (i64, i64)) -> SqlResult<Datum> {
         let open = self.open(false)?.large_objects.get(number)?.clone();
@@ -279,7 +265,7 @@ impl Session {
         let metadata = objects.metadata(open.oid).await?.unwrap_or_default();
         let (next, result) = if name == "loread" {
             let most = u64::try_from(amount).unwrap_or(0);
-            let data = self.read_large_object(&objects, (open.oid, &metadata), open.position, most).await?;
+            let data = read_large_object(&self.guard(), &objects, (open.oid, &metadata), open.position, most).await?;
             (open.position + data.len() as u64, Ok(Datum::Bytea(data.into())))
         } else {
             let origin =
@@ -336,7 +322,7 @@ impl Session {
                     let oid = oid_of(name)?;
                     let objects = self.lock_large_object(oid).await?;
                     let mut metadata = objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
-                    self.notices.extend(grant::on_large_object(&catalog, change, oid, &mut metadata)?);
+                    self.outbox.add_notices(grant::on_large_object(&catalog, change, oid, &mut metadata)?);
                     objects.put(oid, &metadata).await?;
                 }
                 Ok(Some(if change.grants { "GRANT" } else { "REVOKE" }))
@@ -422,4 +408,20 @@ async fn write(objects: &LargeObjects, (oid, metadata): (u32, Metadata), offset:
         return Err(invalid(format!("invalid large object write request size: {}", data.len())));
     }
     objects.write(oid, metadata, offset, data).await
+}
+
+/// Reads at most `most` bytes from `offset`.
+async fn read_large_object(
+    guard: &StatementGuard,
+    objects: &LargeObjects,
+    (oid, metadata): (u32, &Metadata),
+    offset: u64,
+    most: u64,
+) -> SqlResult<Vec<u8>> {
+    let length = metadata.length.saturating_sub(offset).min(most);
+    if length > MAX_READ_BYTES {
+        return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "large object read request is too large"));
+    }
+    guard.check(length as usize)?;
+    objects.read(oid, offset, length as usize).await
 }

@@ -8,15 +8,17 @@ pub(super) mod large_objects;
 pub mod origins;
 mod record_functions;
 mod sizes;
-mod xid;
+pub(super) mod xid;
 
 use std::{sync::Arc, time::Duration};
 
+use catalog::types::FormatSettings;
 use catalog::{
     access::SequenceUse,
     error::{Severity, SqlError, SqlResult, SqlState},
     types::{Datum, PgType},
 };
+use gateway::Gateway;
 use gateway::{
     advisory::{AdvisoryRequest, Name, Scope},
     backend::Backend,
@@ -29,6 +31,7 @@ use super::{
     transaction::{State, retry::is_repeatable_function},
     walsender::slots,
 };
+use crate::session::settings::identity;
 
 /// The longest sleep or wait. Longer ones are clamped to it, to avoid overflow.
 const MAX_WAIT: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -64,7 +67,7 @@ impl Session {
     pub(crate) async fn call(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
         let is_transactional_message = name == "pg_logical_emit_message" && is_true(arguments, 0);
         if !is_repeatable_function(name) && !is_transactional_message {
-            self.note_lasting_effect();
+            self.transaction.note_lasting_effect();
         }
         match name {
             "pg_notify" => {
@@ -76,7 +79,7 @@ impl Session {
             "pg_stat_reset_subscription_stats" => {
                 Box::pin(self.reset_subscription_statistics(arguments.first())).await.map(|()| void())
             }
-            _ if slots::is_function(name) => Box::pin(self.slot_function(name, arguments)).await,
+            _ if slots::is_function(name) => Box::pin(self.slots().slot_function(name, arguments)).await,
             _ if arguments.iter().any(Datum::is_null) => Ok(Datum::Null),
             _ => self.call_strict(name, arguments).await,
         }
@@ -90,9 +93,9 @@ impl Session {
             }
             "current_query" => Ok(Datum::text(self.backend.current_query())),
             "current_setting" => self.current_setting(arguments),
-            "setseed" if let [Datum::Float8(seed)] = arguments => self.set_seed(*seed).map(|()| void()),
+            "setseed" if let [Datum::Float8(seed)] = arguments => self.transaction.set_seed(*seed).map(|()| void()),
             "pg_client_encoding" => Ok(Datum::text(self.client_encoding().name())),
-            "pg_blocking_pids" => Box::pin(self.blocking_pids(&arguments[0])).await,
+            "pg_blocking_pids" => Box::pin(blocking_pids(&self.gateway, &self.settings.format, &arguments[0])).await,
             // ALTER SYSTEM takes effect at its commit, so nothing is left to reload.
             "pg_reload_conf" => match self.snapshot().is_superuser() {
                 true => Ok(Datum::Bool(true)),
@@ -105,7 +108,7 @@ impl Session {
             "pg_cancel_backend" => self.signal(arguments, false).await,
             "pg_terminate_backend" => self.signal(arguments, true).await,
             "pg_sleep" | "pg_sleep_for" | "pg_sleep_until" => {
-                let wait = self.wait_of(arguments);
+                let wait = sleep_duration(&self.gateway, arguments);
                 let clock = Arc::clone(&self.gateway.config().clock);
                 if !wait.is_zero() {
                     clock.sleep(wait).await;
@@ -113,33 +116,42 @@ impl Session {
                 Ok(void())
             }
             pg::check_table::NAME => Box::pin(self.call_check_table(&arguments[0])).await,
-            "pg_event_trigger_table_rewrite_oid" | "pg_event_trigger_table_rewrite_reason" => self.table_rewrite(name),
+            "pg_event_trigger_table_rewrite_oid" | "pg_event_trigger_table_rewrite_reason" => {
+                self.transaction.routines.table_rewrite(name)
+            }
             "pg_logical_emit_message" => Box::pin(self.emit_message(arguments)).await,
             "pg_export_snapshot" => self.export_snapshot().await.map(Datum::text),
             _ if large_objects::is_function(name) => Box::pin(self.large_object_function(name, arguments)).await,
             _ if name.starts_with("pg_stat_reset") || name == "pg_stat_statements_reset" => {
-                self.reset_statistics(name, arguments).await.map(|()| void())
+                self.statistics_functions().reset_statistics(name, arguments).await.map(|()| void())
             }
-            _ if let Some(what) = name.strip_prefix("pg_stat_get_") => self.statistic(what, arguments).await,
-            "pg_stat_have_stats" => Box::pin(self.have_statistics(arguments)).await,
-            "pg_stat_clear_snapshot" => Ok(self.clear_statistics_snapshot()),
-            "pg_settings_get_flags" => self.setting_flags(text(arguments, 0).unwrap_or_default()),
+            _ if let Some(what) = name.strip_prefix("pg_stat_get_") => {
+                self.statistics_functions().statistic(what, arguments).await
+            }
+            "pg_stat_have_stats" => Box::pin(self.statistics_functions().have_statistics(arguments)).await,
+            "pg_stat_clear_snapshot" => {
+                self.transaction.cumulative.clear_snapshot();
+                Ok(void())
+            }
+            "pg_settings_get_flags" => setting_flags(&self.settings, text(arguments, 0).unwrap_or_default()),
             "pg_postmaster_start_time" | "pg_conf_load_time" => {
                 Ok(Datum::TimestampTz(self.gateway.started_us() as i64))
             }
             "txid_current_if_assigned" | "pg_current_xact_id_if_assigned" if self.backend.xid() == 0 => Ok(Datum::Null),
-            "txid_status" | "pg_xact_status" => self.xid_status(&arguments[0]).await,
+            "txid_status" | "pg_xact_status" => xid::xid_status(&self.gateway, &arguments[0]).await,
             "txid_current" | "txid_current_if_assigned" => Ok(Datum::Int8(self.xid().await?.cast_signed())),
             "pg_current_xact_id" | "pg_current_xact_id_if_assigned" => {
                 Ok(Datum::Other(self.xid().await?.to_be_bytes().to_vec().into()))
             }
             "txid_current_snapshot" => self.xid_snapshot(xid::TXID_SNAPSHOT).await,
             "pg_current_snapshot" => self.xid_snapshot(xid::PG_SNAPSHOT).await,
-            _ if name.ends_with("_size") => self.size(name, arguments).await,
+            _ if name.ends_with("_size") => {
+                sizes::size(&self.gateway, &self.snapshot(), &self.catalog, name, arguments).await
+            }
             "pg_sequence_last_value" => self.last_value(&arguments[0]).await,
             _ => match AdvisoryCall::named(name) {
                 Some(locking) => {
-                    let (backend, timeout) = (Arc::clone(&self.backend), self.lock_timeout());
+                    let (backend, timeout) = (Arc::clone(&self.backend), self.settings.typed.lock_timeout);
                     backend.advisory.set_timeout(timeout);
                     locking.run(&backend, arguments).await
                 }
@@ -163,7 +175,7 @@ impl Session {
             if targets.is_empty() {
                 return Ok(Datum::Bool(false));
             }
-            targets.iter().try_for_each(|target| self.check_signal(&target.user, terminate))?;
+            targets.iter().try_for_each(|target| identity::check_signal(&self.snapshot(), &target.user, terminate))?;
         }
         let signal = SignalRequest { pid, terminate, ..Default::default() };
         let exists = self.gateway.backends().signal(&signal) || client.signal(signal).await?;
@@ -207,7 +219,7 @@ impl Session {
             _ => (settings.typed.default_read_only, settings.typed.default_deferrable),
         };
         let shown = |truth| if truth { "on" } else { "off" };
-        let values = [self.isolation()?.name(), shown(read_only), shown(deferrable)];
+        let values = [self.transaction.isolation(&self.settings)?.name(), shown(read_only), shown(deferrable)];
         for (name, value) in OF_TRANSACTION.into_iter().zip(values) {
             if settings.show(name)? != value {
                 settings.put(name, value.to_owned());
@@ -226,22 +238,6 @@ impl Session {
         }
     }
 
-    /// Implements `pg_stat_clear_snapshot`.
-    fn clear_statistics_snapshot(&mut self) -> Datum {
-        self.transaction.cumulative.clear_snapshot();
-        void()
-    }
-
-    /// Implements `pg_settings_get_flags`, which is NULL for an unknown setting.
-    fn setting_flags(&self, name: &str) -> SqlResult<Datum> {
-        if self.settings.show(name).is_err() {
-            return Ok(Datum::Null);
-        }
-        let flags = super::settings::descriptions::flags_of(name).map(str::to_owned);
-        let array = PgType::Text.array().ok_or_else(|| SqlError::internal("text has no array type"))?;
-        catalog::types::values::datum(system::access::privileges::array(flags), array.plain())
-    }
-
     /// Implements `set_config`, where NULL resets the setting. Returns the new value. Fails with 42704, 22023 or 55P02.
     fn set_config(&mut self, arguments: &[Datum]) -> SqlResult<Datum> {
         let name = text(arguments, 0)
@@ -251,36 +247,6 @@ impl Session {
             value => self.assign(name, value, is_true(arguments, 2))?,
         }
         self.current_setting(&arguments[..1])
-    }
-
-    /// `pg_blocking_pids`: the sessions of all nodes that keep the session `pid` from getting a lock.
-    async fn blocking_pids(&mut self, pid: &Datum) -> SqlResult<Datum> {
-        let mut waits = system::cluster::lock_waits::fetch(self.gateway.client()).await?;
-        let wait = pid.as_i64().and_then(|pid| waits.remove(&u32::try_from(pid).ok()?)).unwrap_or_default();
-        let list = format!("{{{}}}", Vec::from_iter(wait.blockers.iter().map(u32::to_string)).join(","));
-        let array = PgType::Int4.array().ok_or_else(|| SqlError::internal("integer has no array type"))?;
-        catalog::types::text::parse(&list.into(), array.plain(), &self.settings.format)
-    }
-
-    /// Returns the duration of a `pg_sleep` function, whose argument is seconds, an interval, or an end time.
-    fn wait_of(&self, arguments: &[Datum]) -> Duration {
-        let micros = match &arguments[0] {
-            Datum::Float8(seconds) => {
-                let wait = Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(MAX_WAIT);
-                return wait.min(MAX_WAIT);
-            }
-            Datum::TimestampTz(until) => until.saturating_sub(self.gateway.now_us() as i64),
-            Datum::Other(bytes) => {
-                // An interval's binary form: microseconds, days, months.
-                let number = |at: std::ops::Range<usize>| {
-                    bytes.get(at).map_or(0, |bytes| bytes.iter().fold(0_u64, |sum, byte| sum << 8 | u64::from(*byte)))
-                };
-                let days = i64::from(number(8..12) as i32) + 30 * i64::from(number(12..16) as i32);
-                (number(0..8) as i64).saturating_add(days.saturating_mul(MICROS_A_DAY))
-            }
-            _ => 0,
-        };
-        Duration::from_micros(u64::try_from(micros).unwrap_or(0)).min(MAX_WAIT)
     }
 }
 
@@ -352,4 +318,44 @@ impl AdvisoryCall {
             }
         }
     }
+}
+
+/// Implements `pg_settings_get_flags`, which is NULL for an unknown setting.
+fn setting_flags(settings: &Settings, name: &str) -> SqlResult<Datum> {
+    if settings.show(name).is_err() {
+        return Ok(Datum::Null);
+    }
+    let flags = super::settings::descriptions::flags_of(name).map(str::to_owned);
+    let array = PgType::Text.array().ok_or_else(|| SqlError::internal("text has no array type"))?;
+    catalog::types::values::datum(system::access::privileges::array(flags), array.plain())
+}
+
+/// `pg_blocking_pids`: the sessions of all nodes that keep the session `pid` from getting a lock.
+async fn blocking_pids(gateway: &Gateway, format: &FormatSettings, pid: &Datum) -> SqlResult<Datum> {
+    let mut waits = system::cluster::lock_waits::fetch(gateway.client()).await?;
+    let wait = pid.as_i64().and_then(|pid| waits.remove(&u32::try_from(pid).ok()?)).unwrap_or_default();
+    let list = format!("{{{}}}", Vec::from_iter(wait.blockers.iter().map(u32::to_string)).join(","));
+    let array = PgType::Int4.array().ok_or_else(|| SqlError::internal("integer has no array type"))?;
+    catalog::types::text::parse(&list.into(), array.plain(), format)
+}
+
+/// Returns the duration of a `pg_sleep` function, whose argument is seconds, an interval, or an end time.
+fn sleep_duration(gateway: &Gateway, arguments: &[Datum]) -> Duration {
+    let micros = match &arguments[0] {
+        Datum::Float8(seconds) => {
+            let wait = Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(MAX_WAIT);
+            return wait.min(MAX_WAIT);
+        }
+        Datum::TimestampTz(until) => until.saturating_sub(gateway.now_us() as i64),
+        Datum::Other(bytes) => {
+            // An interval's binary form: microseconds, days, months.
+            let number = |at: std::ops::Range<usize>| {
+                bytes.get(at).map_or(0, |bytes| bytes.iter().fold(0_u64, |sum, byte| sum << 8 | u64::from(*byte)))
+            };
+            let days = i64::from(number(8..12) as i32) + 30 * i64::from(number(12..16) as i32);
+            (number(0..8) as i64).saturating_add(days.saturating_mul(MICROS_A_DAY))
+        }
+        _ => 0,
+    };
+    Duration::from_micros(u64::try_from(micros).unwrap_or(0)).min(MAX_WAIT)
 }

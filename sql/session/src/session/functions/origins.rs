@@ -1,5 +1,6 @@
 //! The SQL functions of replication origins (PostgreSQL manual, 9.27.6).
 
+use catalog::CatalogSnapshot;
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
     role::acl,
@@ -12,6 +13,7 @@ use replication::{
 };
 
 use crate::session::Session;
+use crate::session::transaction::RoutineState;
 
 /// The functions' names after `pg_replication_origin_`, in the order of their oids from [`FIRST_OID`].
 const FUNCTIONS: [&str; 11] = [
@@ -53,6 +55,12 @@ fn misplaced(message: &str) -> SqlError {
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
+impl RoutineState {
+    fn session_origin(&mut self) -> SqlResult<&mut SessionOrigin> {
+        self.origin.as_deref_mut().ok_or_else(|| misplaced("no replication origin is configured"))
+    }
+}
+
 impl Session {
     /// Identifies this session as the holder of an origin.
     pub fn holder(&self) -> Holder {
@@ -74,27 +82,17 @@ impl Session {
         outcome
     }
 
-    /// Fails with 42501 unless the user may call the built-in function with this oid.
-    pub(crate) fn check_execute(&self, function: u32) -> SqlResult<()> {
-        let catalog = self.snapshot();
-        catalog.securable(function).map_or(Ok(()), |found| catalog.check(&found, acl::EXECUTE))
-    }
-
-    /// Fails with 42501 unless the user may call `pg_show_replication_origin_status`, which its view needs too.
-    pub(crate) fn check_origin_status_privilege(&self) -> SqlResult<()> {
-        self.check_execute(SHOW_STATUS)
-    }
-
     /// Returns the transaction in which `pg_show_replication_origin_status` reads. Fails with 42501.
     pub(crate) async fn origin_status_reader(&mut self) -> SqlResult<Txn> {
-        self.check_origin_status_privilege()?;
+        check_origin_status_privilege(&self.snapshot())?;
         self.txn().await
     }
 
     /// Evaluates the function `pg_replication_origin_<what>`, none of whose arguments is NULL.
     pub(crate) async fn origin_function(&mut self, what: &str, arguments: &[Datum]) -> SqlResult<Datum> {
         let oid = (FIRST_OID..).zip(FUNCTIONS).find(|(_, name)| *name == what).map(|(oid, _)| oid);
-        self.check_execute(
+        check_execute(
+            &self.snapshot(),
             oid.ok_or_else(|| SqlError::unsupported(format!("the function pg_replication_origin_{what}")))?,
         )?;
         let name = if let Some(Datum::Text(name)) = arguments.first() { name.as_str() } else { "" };
@@ -111,16 +109,16 @@ impl Session {
             }
             "session_setup" => self.set_up_origin(name).await?,
             "session_reset" => {
-                let origin = self.session_origin()?.origin.clone();
+                let origin = self.transaction.routines.session_origin()?.origin.clone();
                 self.transaction.routines.origin = None;
                 origin.release(&client, holder).await?;
             }
             "session_is_setup" => return Ok(Datum::Bool(self.transaction.routines.origin.is_some())),
             "session_progress" => {
-                let origin = self.session_origin()?.origin.clone();
+                let origin = self.transaction.routines.session_origin()?.origin.clone();
                 return Ok(lsn_datum(origin.newest_progress(&client).await?.remote_lsn));
             }
-            "xact_setup" => self.session_origin()?.lsn = lsn_of(arguments.first())?,
+            "xact_setup" => self.transaction.routines.session_origin()?.lsn = lsn_of(arguments.first())?,
             "xact_reset" => self.transaction.routines.origin.iter_mut().for_each(|own| own.lsn = Lsn::default()),
             "advance" => {
                 let (origin, lsn) = (self.origin(name).await?, lsn_of(arguments.get(1))?);
@@ -142,10 +140,6 @@ impl Session {
         found.ok_or_else(|| {
             SqlError::new(SqlState::UNDEFINED_OBJECT, format!("replication origin \"{name}\" does not exist"))
         })
-    }
-
-    fn session_origin(&mut self) -> SqlResult<&mut SessionOrigin> {
-        self.transaction.routines.origin.as_deref_mut().ok_or_else(|| misplaced("no replication origin is configured"))
     }
 
     async fn create_origin(&mut self, name: &str) -> SqlResult<Datum> {
@@ -190,7 +184,7 @@ impl Session {
     pub(crate) async fn advance_origin(&mut self) -> SqlResult<()> {
         let Some(own) = &self.transaction.routines.origin else { return Ok(()) };
         let (origin, lsn, is_eager, holder) = (own.origin.clone(), own.lsn, own.is_eager, self.holder());
-        let has_id = self.backend.xid() != 0 && !self.is_past();
+        let has_id = self.backend.xid() != 0 && !self.transaction.is_past();
         let open = self.open(false)?;
         let has_written = open.txn.as_ref().is_some_and(|txn| txn.write_count() > 0 || txn.has_spilled());
         if !(is_eager || has_id || has_written || open.pending.is_some()) {
@@ -198,4 +192,14 @@ impl Session {
         }
         origin.advance(&self.txn().await?, holder, lsn).await
     }
+}
+
+/// Fails with 42501 unless the user may call the built-in function with this oid.
+pub(crate) fn check_execute(catalog: &CatalogSnapshot, function: u32) -> SqlResult<()> {
+    catalog.securable(function).map_or(Ok(()), |found| catalog.check(&found, acl::EXECUTE))
+}
+
+/// Fails with 42501 unless the user may call `pg_show_replication_origin_status`, which its view needs too.
+pub(crate) fn check_origin_status_privilege(catalog: &CatalogSnapshot) -> SqlResult<()> {
+    check_execute(catalog, SHOW_STATUS)
 }

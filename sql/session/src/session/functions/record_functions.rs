@@ -18,8 +18,8 @@ impl SessionHost<'_> {
     pub(crate) fn records(&self, name: &str, arguments: &[Value]) -> SqlResult<Rows> {
         if pg::SLOT_FUNCTIONS.iter().any(|(_, function, _)| *function == name) {
             crate::session::host::nested_reads::note_observation();
-            self.session.borrow_mut().note_lasting_effect();
-            return self.guard.block_on(Box::pin(self.session.borrow_mut().slot_records(name, arguments)))?;
+            self.session.borrow_mut().transaction.note_lasting_effect();
+            return self.guard.block_on(Box::pin(self.session.borrow_mut().slots().slot_records(name, arguments)))?;
         }
         let catalog = self.described_catalog();
         let identity = || {
@@ -50,9 +50,9 @@ impl SessionHost<'_> {
                 self.guard.block_on(Box::pin(self.session.borrow_mut().control_checkpoint()))?
             }
             "pg_event_trigger_ddl_commands" => self.session.borrow().executed_commands(name),
-            "pg_event_trigger_dropped_objects" => self.session.borrow().dropped_objects(name),
+            "pg_event_trigger_dropped_objects" => self.session.borrow().transaction.routines.dropped_objects(name),
             _ if name.starts_with("pg_logical_slot_") => {
-                self.session.borrow_mut().note_lasting_effect();
+                self.session.borrow_mut().transaction.note_lasting_effect();
                 self.slot_changes(name, arguments)
             }
             _ => Err(SqlError::unsupported(format!("the function {name}"))),

@@ -1,6 +1,7 @@
 //! `pg_table_size` and related functions (manual, 9.27.7). They return the bytes of one replica, as the stores report
 //! them, in whole pages.
 
+use catalog::LeasedCatalog;
 use catalog::{
     CatalogSnapshot, Table,
     access::Securable,
@@ -10,55 +11,17 @@ use catalog::{
     types::Datum,
 };
 use futures::{StreamExt, TryStreamExt, stream};
+use gateway::Gateway;
 use proto::{
     KeyRange,
     keyspace::{SQL_KEYSPACE, index_range},
 };
 use system::reader::PAGE_BYTES;
 
-use crate::session::Session;
-
 /// Maximum number of key ranges whose size is requested from the stores at the same time.
 const MAX_PARALLEL: usize = 8;
 /// The oids and names of the built-in tablespaces. All tables count as stored in `pg_default`.
 const TABLESPACES: [(u32, &str); 2] = [(1663, "pg_default"), (1664, "pg_global")];
-
-impl Session {
-    /// Evaluates the size function `function`. Returns NULL for an unknown oid.
-    pub(crate) async fn size(&mut self, function: &str, arguments: &[Datum]) -> SqlResult<Datum> {
-        let ranges = match function {
-            "pg_database_size" => self.database_ranges(&arguments[0])?,
-            "pg_tablespace_size" => self.tablespace_ranges(&arguments[0])?,
-            _ => relation_ranges(&self.snapshot(), function, arguments)?,
-        };
-        let Some(ranges) = ranges else { return Ok(Datum::Null) };
-        let client = self.gateway.client();
-        let sizes = Vec::from_iter(ranges.into_iter().map(|range| client.size(range)));
-        let sizes: Vec<u64> = stream::iter(sizes).buffered(MAX_PARALLEL).try_collect().await?;
-        // Tools divide a size by `block_size`, and do not copy a table of zero pages.
-        Ok(Datum::Int8(sizes.iter().map(|bytes| bytes.next_multiple_of(PAGE_BYTES)).sum::<u64>() as i64))
-    }
-
-    fn database_ranges(&self, said: &Datum) -> SqlResult<Option<Vec<KeyRange>>> {
-        let catalog = self.snapshot();
-        let Some(database) = catalog.databases().find(|known| means(said, oids::database(known.id), &known.name))
-        else {
-            return unknown(said, "database", SqlState::INVALID_CATALOG_NAME);
-        };
-        if !catalog.acts_as(catalog.user(), READ_ALL_STATS) {
-            catalog.check(&Securable::database(&database), acl::CONNECT)?;
-        }
-        Ok(Some(self.catalog.of(database.id).tables().flat_map(rows_and_indexes).collect()))
-    }
-
-    fn tablespace_ranges(&self, said: &Datum) -> SqlResult<Option<Vec<KeyRange>>> {
-        match TABLESPACES.iter().position(|(oid, name)| means(said, *oid, name)) {
-            Some(0) => Ok(Some(self.catalog.current().tables().flat_map(rows_and_indexes).collect())),
-            Some(_) => Ok(Some(Vec::new())),
-            None => unknown(said, "tablespace", SqlState::UNDEFINED_OBJECT),
-        }
-    }
-}
 
 fn means(said: &Datum, oid: u32, name: &str) -> bool {
     match said {
@@ -117,4 +80,47 @@ fn has_no_keys(catalog: &CatalogSnapshot, oid: u32) -> bool {
         || catalog.tables().any(|table| table.primary_key.is_some() && oids::primary_index(table) == oid)
         || catalog.sequences().any(|sequence| oids::of(sequence.id) == oid)
         || catalog.objects().any(|object| oids::view(object.id) == oid)
+}
+
+fn database_ranges(
+    catalog: &CatalogSnapshot,
+    leased: &LeasedCatalog,
+    said: &Datum,
+) -> SqlResult<Option<Vec<KeyRange>>> {
+    let Some(database) = catalog.databases().find(|known| means(said, oids::database(known.id), &known.name)) else {
+        return unknown(said, "database", SqlState::INVALID_CATALOG_NAME);
+    };
+    if !catalog.acts_as(catalog.user(), READ_ALL_STATS) {
+        catalog.check(&Securable::database(&database), acl::CONNECT)?;
+    }
+    Ok(Some(leased.of(database.id).tables().flat_map(rows_and_indexes).collect()))
+}
+
+fn tablespace_ranges(leased: &LeasedCatalog, said: &Datum) -> SqlResult<Option<Vec<KeyRange>>> {
+    match TABLESPACES.iter().position(|(oid, name)| means(said, *oid, name)) {
+        Some(0) => Ok(Some(leased.current().tables().flat_map(rows_and_indexes).collect())),
+        Some(_) => Ok(Some(Vec::new())),
+        None => unknown(said, "tablespace", SqlState::UNDEFINED_OBJECT),
+    }
+}
+
+/// Evaluates the size function `function`. Returns NULL for an unknown oid.
+pub(crate) async fn size(
+    gateway: &Gateway,
+    catalog: &CatalogSnapshot,
+    leased: &LeasedCatalog,
+    function: &str,
+    arguments: &[Datum],
+) -> SqlResult<Datum> {
+    let ranges = match function {
+        "pg_database_size" => database_ranges(catalog, leased, &arguments[0])?,
+        "pg_tablespace_size" => tablespace_ranges(leased, &arguments[0])?,
+        _ => relation_ranges(catalog, function, arguments)?,
+    };
+    let Some(ranges) = ranges else { return Ok(Datum::Null) };
+    let client = gateway.client();
+    let sizes = Vec::from_iter(ranges.into_iter().map(|range| client.size(range)));
+    let sizes: Vec<u64> = stream::iter(sizes).buffered(MAX_PARALLEL).try_collect().await?;
+    // Tools divide a size by `block_size`, and do not copy a table of zero pages.
+    Ok(Datum::Int8(sizes.iter().map(|bytes| bytes.next_multiple_of(PAGE_BYTES)).sum::<u64>() as i64))
 }

@@ -51,23 +51,7 @@ impl Session {
     /// Returns the id of the open transaction, and assigns it at the first call.
     pub(crate) async fn xid(&mut self) -> SqlResult<u64> {
         self.txn().await?;
-        self.assign_xid().await
-    }
-
-    /// Like [`Self::xid`], for a transaction that has begun. Does not take its snapshot.
-    pub(crate) async fn assign_xid(&mut self) -> SqlResult<u64> {
-        let known = self.backend.xid();
-        if known != 0 && known != PENDING_XID {
-            return Ok(known);
-        }
-        let mut assignment = XidAssignment { backend: &self.backend, xid: 0 };
-        assignment.backend.set_xid(PENDING_XID);
-        let mut xid = 0;
-        while !is_valid_xid(xid) {
-            xid = self.gateway.config().pd.timestamp().await?.0;
-        }
-        assignment.xid = xid;
-        Ok(assignment.xid)
+        assign_xid(&self.gateway, &self.backend).await
     }
 
     /// Returns `xmin:xmax:xip_list` as a value of the type `type_oid`. It lists the transactions of all nodes.
@@ -80,11 +64,11 @@ impl Session {
                     Some(own) => own,
                     None => self.gateway.config().pd.timestamp().await?.0,
                 };
-                self.snapshot_text(xmax).await?
+                snapshot_text(&self.gateway, &self.backend, xmax).await?
             }
             (Some(_), XidSnapshot::Known(text)) => text,
             (Some(snapshot), XidSnapshot::FirstStatement) => {
-                let text = self.snapshot_text(snapshot.0).await?;
+                let text = snapshot_text(&self.gateway, &self.backend, snapshot.0).await?;
                 self.backend.keep_xid_snapshot(text.clone());
                 text
             }
@@ -97,53 +81,6 @@ impl Session {
         };
         let of = PgType::from_oid(type_oid).ok_or_else(|| SqlError::internal("a snapshot has no type"))?;
         opaque::parse(&Text::from(text), of.plain(), &FormatSettings::default())
-    }
-
-    /// Implements `pg_xact_status`. Fails with 22023 for a future id. Fails with 0A000 for an ended transaction unless
-    /// this node remembers it, because outcomes are not stored.
-    pub(crate) async fn xid_status(&mut self, xid: &Datum) -> SqlResult<Datum> {
-        let xid = match xid {
-            Datum::Other(bytes) => bytes[..].try_into().map(u64::from_be_bytes).unwrap_or_default(),
-            other => other.as_i64().unwrap_or_default().cast_unsigned(),
-        };
-        // FlareDB assigns no ids of 32 bits. In PostgreSQL, 1 and 2 stand for the rows that every transaction sees.
-        if let Ok(small) = u32::try_from(xid) {
-            return Ok(if matches!(small, 1 | 2) { Datum::text("committed") } else { Datum::Null });
-        }
-        if running_xids(&self.gateway).await?.contains(&xid) {
-            return Ok(Datum::text("in progress"));
-        }
-        let outcome = self.gateway.backends().outcomes.lock().iter().rfind(|(own, _)| *own == xid).copied();
-        if let Some((_, committed)) = outcome {
-            return Ok(Datum::text(if committed { "committed" } else { "aborted" }));
-        }
-        Err(match xid >= self.gateway.config().pd.timestamp().await?.0 {
-            true => SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("transaction ID {xid} is in the future")),
-            false => SqlError::unsupported("the status of a transaction that has ended long ago or on another node"),
-        })
-    }
-
-    /// Remembers how the transaction with this id has ended.
-    pub(crate) fn record_outcome(&self, xid: u64, committed: bool) {
-        let mut outcomes = self.gateway.backends().outcomes.lock();
-        if outcomes.len() == MAX_OUTCOMES {
-            outcomes.pop_front();
-        }
-        outcomes.push_back((xid, committed));
-    }
-
-    /// Formats a snapshot as `xmin:xmax:xip_list`. The list has the other running transactions whose id is below
-    /// `xmax`.
-    async fn snapshot_text(&mut self, xmax: u64) -> SqlResult<String> {
-        // No transaction has an invalid id, so the next number means the same bound.
-        let xmax = xmax + u64::from(!is_valid_xid(xmax));
-        let mut running = running_xids(&self.gateway).await?;
-        running.retain(|xid| (1..xmax).contains(xid));
-        running.sort_unstable();
-        let xmin = running.first().copied().unwrap_or(xmax);
-        let own = self.backend.xid();
-        let others = Vec::from_iter(running.iter().filter(|xid| **xid != own).map(u64::to_string));
-        Ok(format!("{xmin}:{xmax}:{}", others.join(",")))
     }
 }
 
@@ -160,4 +97,67 @@ async fn running_xids(gateway: &Gateway) -> SqlResult<Vec<u64>> {
         }
         gateway.config().clock.sleep(PENDING_PAUSE).await;
     }
+}
+
+/// Implements `pg_xact_status`. Fails with 22023 for a future id. Fails with 0A000 for an ended transaction unless
+/// this node remembers it, because outcomes are not stored.
+pub(crate) async fn xid_status(gateway: &Gateway, xid: &Datum) -> SqlResult<Datum> {
+    let xid = match xid {
+        Datum::Other(bytes) => bytes[..].try_into().map(u64::from_be_bytes).unwrap_or_default(),
+        other => other.as_i64().unwrap_or_default().cast_unsigned(),
+    };
+    // FlareDB assigns no ids of 32 bits. In PostgreSQL, 1 and 2 stand for the rows that every transaction sees.
+    if let Ok(small) = u32::try_from(xid) {
+        return Ok(if matches!(small, 1 | 2) { Datum::text("committed") } else { Datum::Null });
+    }
+    if running_xids(gateway).await?.contains(&xid) {
+        return Ok(Datum::text("in progress"));
+    }
+    let outcome = gateway.backends().outcomes.lock().iter().rfind(|(own, _)| *own == xid).copied();
+    if let Some((_, committed)) = outcome {
+        return Ok(Datum::text(if committed { "committed" } else { "aborted" }));
+    }
+    Err(match xid >= gateway.config().pd.timestamp().await?.0 {
+        true => SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("transaction ID {xid} is in the future")),
+        false => SqlError::unsupported("the status of a transaction that has ended long ago or on another node"),
+    })
+}
+
+/// Remembers how the transaction with this id has ended.
+pub(crate) fn record_outcome(gateway: &Gateway, xid: u64, committed: bool) {
+    let mut outcomes = gateway.backends().outcomes.lock();
+    if outcomes.len() == MAX_OUTCOMES {
+        outcomes.pop_front();
+    }
+    outcomes.push_back((xid, committed));
+}
+
+/// Like [`Session::xid`], for a transaction that has begun. Does not take its snapshot.
+pub(crate) async fn assign_xid(gateway: &Gateway, backend: &Backend) -> SqlResult<u64> {
+    let known = backend.xid();
+    if known != 0 && known != PENDING_XID {
+        return Ok(known);
+    }
+    let mut assignment = XidAssignment { backend, xid: 0 };
+    assignment.backend.set_xid(PENDING_XID);
+    let mut xid = 0;
+    while !is_valid_xid(xid) {
+        xid = gateway.config().pd.timestamp().await?.0;
+    }
+    assignment.xid = xid;
+    Ok(assignment.xid)
+}
+
+/// Formats a snapshot as `xmin:xmax:xip_list`. The list has the other running transactions whose id is below
+/// `xmax`.
+async fn snapshot_text(gateway: &Gateway, backend: &Backend, xmax: u64) -> SqlResult<String> {
+    // No transaction has an invalid id, so the next number means the same bound.
+    let xmax = xmax + u64::from(!is_valid_xid(xmax));
+    let mut running = running_xids(gateway).await?;
+    running.retain(|xid| (1..xmax).contains(xid));
+    running.sort_unstable();
+    let xmin = running.first().copied().unwrap_or(xmax);
+    let own = backend.xid();
+    let others = Vec::from_iter(running.iter().filter(|xid| **xid != own).map(u64::to_string));
+    Ok(format!("{xmin}:{xmax}:{}", others.join(",")))
 }

@@ -49,7 +49,7 @@ impl Evaluator for SessionEvaluator<'_> {
         let value = session.with_runtime(expression.names(), HostScope::default(), |_, runtime| {
             Evaluator::evaluate(runtime, expression, registers)
         });
-        depth.into_iter().for_each(|depth| session.leave_frames(depth));
+        depth.into_iter().for_each(|depth| session.settings.leave_frames(depth));
         let value = value?;
         // Fail if the expression has called a function that ran DDL. The enclosing DDL statement works on its own copy
         // of the catalog, and would overwrite that change.

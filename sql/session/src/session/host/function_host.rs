@@ -41,7 +41,7 @@ impl SessionHost<'_> {
     pub(crate) fn described_catalog(&self) -> Arc<CatalogSnapshot> {
         let catalog = self.function_catalog();
         match self.session.try_borrow() {
-            Ok(session) => session.described_catalog(catalog),
+            Ok(session) => session.transaction.routines.described_catalog(catalog),
             Err(_) => catalog,
         }
     }
@@ -104,7 +104,7 @@ impl pg::Host for SessionHost<'_> {
         if let Ok(mut session) = self.session.try_borrow_mut()
             && session.transaction.routines.is_seeded
         {
-            session.note_lasting_effect();
+            session.transaction.note_lasting_effect();
         }
     }
 
@@ -135,17 +135,21 @@ impl pg::Host for SessionHost<'_> {
 
     fn leave_function(&self) -> pg::Result<()> {
         self.request(|session| {
-            session.leave_frames(session.settings.frames().saturating_sub(1));
+            let depth = session.settings.frames().saturating_sub(1);
+            session.settings.leave_frames(depth);
             Ok(())
         })
     }
 
     fn begin_tracked_call(&self, is_sql: bool) -> bool {
-        self.session.try_borrow_mut().is_ok_and(|mut session| session.begin_tracked_call(is_sql))
+        let Ok(mut session) = self.session.try_borrow_mut() else { return false };
+        let Session { transaction, settings, gateway, .. } = &mut **session;
+        transaction.cumulative.begin_tracked_call(is_sql, settings, gateway)
     }
 
     fn end_tracked_call(&self, function: Option<u32>) {
-        self.session.borrow_mut().end_tracked_call(function);
+        let Session { transaction, gateway, .. } = &mut **self.session.borrow_mut();
+        transaction.cumulative.end_tracked_call(function, gateway);
     }
 
     fn next_value(&self, schema: &str, sequence: &str) -> pg::Result<i64> {
@@ -177,7 +181,7 @@ impl pg::Host for SessionHost<'_> {
     }
 
     fn set_value(&self, schema: &str, sequence: &str, value: i64, called: bool) -> pg::Result<i64> {
-        self.session.borrow_mut().note_lasting_effect();
+        self.session.borrow_mut().transaction.note_lasting_effect();
         let (sequence, session) = (self.usable_sequence(schema, sequence, SequenceUse::Set)?, self.session.borrow());
         let value = self.guard.block_on(session.backend.sequences.set(&sequence, value, called)).flatten();
         value.inspect_err(|error| session.count_error(error)).map_err(outside)

@@ -20,6 +20,7 @@ use table::reader::Reader;
 
 use self::nested_reads::{NestedReads, note_observation, only_reads};
 use super::Session;
+use crate::session::functions::origins;
 
 /// The interface through which a running statement and its functions access the session. A nested statement borrows the
 /// session from its parent's `SessionHost`, and creates a `SessionHost` of its own.
@@ -80,7 +81,7 @@ impl Session {
         };
         drop(host);
         // A cancelled function does not undo its SET clauses and its SECURITY DEFINER user, so undo them here.
-        self.leave_frames(depth);
+        self.settings.leave_frames(depth);
         // An error loses its FATAL severity on its way through a function, so return the original termination error.
         result.map_err(|error| self.backend.cancel.check_terminated().err().unwrap_or(error))
     }
@@ -109,7 +110,7 @@ impl Backend for SessionHost<'_> {
         let (mut snapshot, facts) = (session.snapshot(), session.shared_facts());
         // A sample of rows can be decoded only with the descriptor that fits the stored rows.
         if !system::reader::reads_samples(scan) {
-            snapshot = session.described_catalog(snapshot);
+            snapshot = session.transaction.routines.described_catalog(snapshot);
         }
         let catalogs = |databases: Vec<catalog::Database>| {
             let others = databases.into_iter().filter(|other| other.id != session.backend.database.id);
@@ -121,7 +122,7 @@ impl Backend for SessionHost<'_> {
                 return self.guard.block_on(Box::pin(system::reader::pg_shdepend(&databases, txn)))?;
             }
             if name == "pg_replication_origin_status" {
-                session.check_origin_status_privilege()?;
+                origins::check_origin_status_privilege(&session.snapshot())?;
             }
             if subscriptions::NAMES.contains(&name.as_str()) {
                 let databases = catalogs(replication::subscription::databases(&session.catalog.current()));

@@ -107,12 +107,12 @@ impl SessionHost<'_> {
     /// Takes a cursor's next row if that is stored. No query runs for it, so it changes nothing else in the session.
     fn next_stored_row(&self, name: &str, row: &mut Vec<Value>) -> pg::Result<bool> {
         self.session.borrow_mut().note_portal_use(name);
-        self.session.borrow_mut().next_stored_row(name, row).map_err(outside)
+        self.session.borrow_mut().portals.next_stored_row(name, row).map_err(outside)
     }
 
     /// Runs `work`, which moves the cursor `name`, on behalf of a function.
     fn cursor_request<T>(&self, name: &str, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
-        let query = self.session.borrow().cursor_query(name).map_err(outside)?;
+        let query = self.session.borrow().portals.cursor_query(name).map_err(outside)?;
         self.session.borrow_mut().note_portal_use(name);
         self.query_request(&query, work)
     }
@@ -177,12 +177,12 @@ impl StatementHost for SessionHost<'_> {
             };
             let mut running = session.start_query(query, parameters.to_vec(), options)?;
             running.executor.state.writes.may_carry_keys = self.may_carry_keys(query);
-            session.fetch_rows(&mut running, |executor, _| {
+            running.fetch_rows(session, |executor, _| {
                 sink(executor.row().cloned().collect())?;
                 rows += 1;
                 Ok(demand.rows() != Some(rows))
             })?;
-            let count = session.finish_query(&mut running)?;
+            let count = running.finish(session)?;
             self.carry_keys(&mut running.executor.state.writes).map(|()| count)
         })
     }
@@ -211,12 +211,12 @@ impl StatementHost for SessionHost<'_> {
             query.0.downcast_mut().ok_or_else(|| pg::Error::internal("a foreign query was resumed"))?;
         self.request(|session| {
             let mut row = None;
-            let is_exhausted = session.fetch_rows(running, |executor, _| {
+            let is_exhausted = running.fetch_rows(session, |executor, _| {
                 row = Some(executor.row().cloned().collect());
                 Ok(false)
             })?;
             if is_exhausted {
-                session.finish_query(running)?;
+                running.finish(session)?;
             }
             Ok(row)
         })
@@ -274,7 +274,8 @@ impl StatementHost for SessionHost<'_> {
     }
 
     fn new_cursor_name(&self) -> String {
-        self.session.borrow_mut().new_cursor_name()
+        let Session { portals, transaction, .. } = &mut **self.session.borrow_mut();
+        portals.new_cursor_name(&mut transaction.routines.unnamed_cursors)
     }
 
     fn open_cursor(
@@ -299,10 +300,10 @@ impl StatementHost for SessionHost<'_> {
         let NestedPlans { query, portal_plan, .. } = self.nested_plans(statement)?;
         self.query_request(query, |session| {
             let options = self.nested_options(session, statement, scope)?;
-            let (running, name) =
-                (session.start_query(query, parameters.to_vec(), options)?, session.new_cursor_name());
+            let running = session.start_query(query, parameters.to_vec(), options)?;
+            let name = session.portals.new_cursor_name(&mut session.transaction.routines.unnamed_cursors);
             session.open_cursor(name.clone(), running, Some(false), portal_plan)?;
-            session.pin_cursor(&name, true);
+            session.portals.pin_cursor(&name, true);
             Ok(name)
         })
     }
@@ -312,7 +313,7 @@ impl StatementHost for SessionHost<'_> {
     }
 
     fn cursor_statement(&self, name: &str) -> pg::Result<Arc<dyn AsRef<pg::Statement>>> {
-        Ok(self.session.borrow().cursor_query(name).map_err(outside)?)
+        Ok(self.session.borrow().portals.cursor_query(name).map_err(outside)?)
     }
 
     fn fetch_cursor(&self, name: &str, motion: CursorMotion, keep_rows: bool) -> pg::Result<RowBatch> {
@@ -333,30 +334,15 @@ impl StatementHost for SessionHost<'_> {
 
     fn close_cursor(&self, name: &str) -> pg::Result<()> {
         self.session.borrow_mut().note_portal_use(name);
-        self.session.borrow_mut().drop_cursor(name).map_err(outside)
+        self.session.borrow_mut().portals.close_cursor(name).map_err(outside)
     }
 
     fn pin_cursor(&self, name: &str, is_pinned: bool) {
-        self.session.borrow_mut().pin_cursor(name, is_pinned);
+        self.session.borrow_mut().portals.pin_cursor(name, is_pinned);
     }
 }
 
 impl Session {
-    /// Returns whether a function, a procedure or DO has issued the current statement.
-    pub(crate) fn is_in_function(&self) -> bool {
-        !self.transaction.active_queries.is_empty()
-    }
-
-    /// Fails with 25001 in a transaction block and in a function. `command` names the statement for the message.
-    pub(crate) fn check_top_level(&self, command: &str) -> SqlResult<()> {
-        let place = match (self.in_block() || self.in_implicit_block(), self.is_in_function()) {
-            (true, _) => "run inside a transaction block",
-            (false, true) => "be executed from a function",
-            (false, false) => return Ok(()),
-        };
-        Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, format!("{command} cannot {place}")))
-    }
-
     /// Sets the savepoint of a PL/pgSQL block with EXCEPTION, and returns its position.
     ///
     /// The enclosing statements may be writing to newly created tables, which they do in separate KV transactions. Each
@@ -382,9 +368,9 @@ impl Session {
     /// Runs a utility statement for a function. Fails with 0A000 if it indexes or rewrites a new table that an
     /// enclosing statement is still writing to, because it would miss that statement's rows.
     async fn run_nested_utility(&mut self, text: &str) -> SqlResult<u64> {
-        let (before, earlier) = (self.snapshot(), self.notices.len());
+        let (before, earlier) = (self.snapshot(), self.outbox.notice_count());
         let count = self.run_utility(text).await;
-        self.order_notices(earlier);
+        self.outbox.order_notices(earlier, &self.backend);
         let count = count?;
         let indexes = |catalog: &CatalogSnapshot, storage_id: u32| {
             let table = catalog.tables().find(|table| table.storage_id == storage_id);
@@ -414,9 +400,9 @@ impl Session {
                 format!("cannot {} while a subtransaction is active", if commit { "commit" } else { "roll back" });
             return Err(SqlError::new(SqlState("2D000"), message));
         }
-        self.checked()?;
+        self.transaction.check_schema_current(&self.catalog)?;
         self.hold_cursors().await?;
-        self.note_lasting_effect();
+        self.transaction.note_lasting_effect();
         self.end_transaction(commit, chain).await?;
         self.open(false).map(drop)
     }

@@ -11,6 +11,7 @@ use catalog::{
     system_table::{SystemTable, text, truth},
     types::Datum,
 };
+use gateway::Gateway;
 use gateway::login::{
     self,
     rules::{ClientCert, Method, Rule, Word},
@@ -18,6 +19,7 @@ use gateway::login::{
 use pg::Value;
 use system::access::privileges;
 
+use crate::session::protocol::{portals::Portals, prepared_statements::PreparedStatements};
 use crate::session::{
     Session,
     protocol::portal::HoldState,
@@ -75,64 +77,26 @@ fn pg_settings(now: &Settings) -> SystemTable {
     rows
 }
 
-impl Session {
-    /// Returns the data that `pg_prepared_statements` or `pg_cursors` shows for a statement or cursor created now.
-    pub(crate) fn named_now(&self, statement: &str, by_sql: bool) -> PreparedSource {
-        PreparedSource {
-            statement: statement.to_owned(),
-            at_us: self.gateway.now_us(),
-            by_sql,
-            plan_counts: Arc::default(),
-        }
+impl PreparedSource {
+    /// Describes a statement or cursor that is created now.
+    pub fn new(statement: &str, by_sql: bool, gateway: &Gateway) -> Self {
+        PreparedSource { statement: statement.to_owned(), at_us: gateway.now_us(), by_sql, plan_counts: Arc::default() }
     }
+}
 
+impl Session {
     /// Returns the rows of a system view that the session itself fills, such as `pg_settings`; `None` for any other.
     pub(crate) fn own_table(&self, name: &str) -> SqlResult<Option<SystemTable>> {
         Ok(Some(match name {
             "pg_settings" => pg_settings(&self.seen_settings()?),
-            "pg_prepared_statements" => self.pg_prepared_statements(),
+            "pg_prepared_statements" => pg_prepared_statements(&self.statements),
             "pg_hba_file_rules" => {
                 pg_hba_file_rules(&login::rules_in_force(self.snapshot().roles(), self.gateway.is_trusting())?)
             }
             "pg_file_settings" => pg_file_settings(self.snapshot().roles()),
-            "pg_cursors" => self.pg_cursors(),
+            "pg_cursors" => pg_cursors(&self.portals),
             _ => return Ok(None),
         }))
-    }
-
-    fn pg_prepared_statements(&self) -> SystemTable {
-        let mut rows = SystemTable::of(PG_CATALOG, "pg_prepared_statements");
-        for (name, prepared) in &self.statements {
-            let Some(named) = prepared.named.as_ref().filter(|_| !name.is_empty()) else { continue };
-            let types: Vec<String> =
-                prepared.plan.param_types.iter().map(|pg_type| format!("\"{}\"", pg_type.sql_name())).collect();
-            rows.push(&[
-                ("name", text(name)),
-                ("statement", text(&named.statement)),
-                ("prepare_time", Datum::TimestampTz(named.at_us as i64)),
-                ("parameter_types", text(format!("{{{}}}", types.join(",")))),
-                ("from_sql", truth(named.by_sql)),
-                ("custom_plans", Datum::Int8(named.plan_counts[0].load(Ordering::Relaxed))),
-                ("generic_plans", Datum::Int8(named.plan_counts[1].load(Ordering::Relaxed))),
-            ]);
-        }
-        rows
-    }
-
-    fn pg_cursors(&self) -> SystemTable {
-        let mut rows = SystemTable::of(PG_CATALOG, "pg_cursors");
-        for (name, cursor) in &self.portals {
-            let Some(named) = &cursor.prepared.named else { continue };
-            rows.push(&[
-                ("name", text(name)),
-                ("statement", text(&named.statement)),
-                ("is_holdable", truth(cursor.hold != HoldState::No)),
-                ("is_binary", truth(cursor.cursor.is_some_and(|options| options.is_binary))),
-                ("is_scrollable", truth(cursor.is_scrollable())),
-                ("creation_time", Datum::TimestampTz(named.at_us as i64)),
-            ]);
-        }
-        rows
     }
 }
 
@@ -174,6 +138,41 @@ fn pg_hba_file_rules(rules: &[Rule]) -> SystemTable {
     };
     let mut rows = SystemTable::of(PG_CATALOG, "pg_hba_file_rules");
     rows.extend(rules.iter().map(row).collect());
+    rows
+}
+
+fn pg_cursors(portals: &Portals) -> SystemTable {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_cursors");
+    for (name, cursor) in portals.iter() {
+        let Some(named) = &cursor.prepared.named else { continue };
+        rows.push(&[
+            ("name", text(name)),
+            ("statement", text(&named.statement)),
+            ("is_holdable", truth(cursor.hold != HoldState::No)),
+            ("is_binary", truth(cursor.cursor.is_some_and(|options| options.is_binary))),
+            ("is_scrollable", truth(cursor.is_scrollable())),
+            ("creation_time", Datum::TimestampTz(named.at_us as i64)),
+        ]);
+    }
+    rows
+}
+
+fn pg_prepared_statements(statements: &PreparedStatements) -> SystemTable {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_prepared_statements");
+    for (name, prepared) in statements.iter() {
+        let Some(named) = prepared.named.as_ref().filter(|_| !name.is_empty()) else { continue };
+        let types: Vec<String> =
+            prepared.plan.param_types.iter().map(|pg_type| format!("\"{}\"", pg_type.sql_name())).collect();
+        rows.push(&[
+            ("name", text(name)),
+            ("statement", text(&named.statement)),
+            ("prepare_time", Datum::TimestampTz(named.at_us as i64)),
+            ("parameter_types", text(format!("{{{}}}", types.join(",")))),
+            ("from_sql", truth(named.by_sql)),
+            ("custom_plans", Datum::Int8(named.plan_counts[0].load(Ordering::Relaxed))),
+            ("generic_plans", Datum::Int8(named.plan_counts[1].load(Ordering::Relaxed))),
+        ]);
+    }
     rows
 }
 

@@ -74,7 +74,10 @@ impl SessionHost<'_> {
 impl WriteBackend for SessionHost<'_> {
     fn lock_tables(&self, tables: &[(u32, Mode)]) -> SqlResult<ConstraintState> {
         let (mut session, sql) = (self.session.borrow_mut(), self.scope.query.map_or("", |query| query.text()));
-        if !tables.is_empty() && session.enter_fence(tables, &session.snapshot(), false)? != FenceOutcome::Yes {
+        if !tables.is_empty()
+            && session.transaction.enter_fence(tables, &session.snapshot(), false, &session.catalog)?
+                != FenceOutcome::Yes
+        {
             thread::block_on(Box::pin(session.lock_reached(tables, sql)))??;
         }
         session.links(sql)
@@ -102,11 +105,11 @@ impl WriteBackend for SessionHost<'_> {
             let options = QueryOptions { scope, reads_latest: true, ..QueryOptions::default() };
             let mut running = session.start_query(&query, parameters.clone(), options)?;
             running.executor.state.writes.queue = queue.take();
-            session.fetch_rows(&mut running, |_, _| Ok(true))?;
+            running.fetch_rows(&mut session, |_, _| Ok(true))?;
             *queue = running.executor.state.writes.queue.take();
-            session.finish_query(&mut running)?;
+            running.finish(&mut session)?;
         }
-        session.leave_frames(depth);
+        session.settings.leave_frames(depth);
         Ok(())
     }
 

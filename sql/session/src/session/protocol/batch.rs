@@ -98,7 +98,7 @@ impl Session {
                     batch.hold(step);
                 }
                 Ok(None) => batch.stage = Stage::Over(Ok(())),
-                Err(error) if self.may_retry(&error) && batch.retries < MAX_RETRIES => {
+                Err(error) if self.transaction.may_retry(&error) && batch.retries < MAX_RETRIES => {
                     self.gateway.count_retry();
                     self.end_implicit();
                     self.rewind(&checkpoint);

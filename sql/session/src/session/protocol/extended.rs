@@ -4,16 +4,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::{
-    CatalogSnapshot, analyzer_catalog,
+    analyzer_catalog,
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, Format, PgType, binary, text, values},
 };
 use syntax::Command;
 
-use super::portal::{Portal, PreparedStatement, Progress, Source, Tag, check_count, no_portal};
+use super::portal::{Portal, PreparedStatement, Progress, Source, Tag, no_portal};
+use crate::session::host::tables::PreparedSource;
 use crate::{
     field::Field,
-    plan::{Analysis, CacheScope, PlanKind, PlanOptions, StatementPlan},
+    plan::{Analysis, PlanKind, PlanOptions, StatementPlan},
     session::{
         ActiveWork, Session, StatementDescription, Step, TransactionStatus,
         utility::{self, ClassifiedStatement},
@@ -24,28 +25,10 @@ impl Session {
     /// Handles Parse; `""` is the unnamed statement. `param_oids` may list fewer types than there are parameters, and 0
     /// means "infer".
     pub async fn parse(&mut self, name: &str, sql: &str, param_oids: &[u32]) -> SqlResult<()> {
-        let kept = self.prepare(sql, param_oids).and_then(|prepared| self.keep_statement(name, prepared, None));
+        let kept = self.prepare(sql, param_oids).and_then(|prepared| {
+            self.statements.add(name, prepared, || PreparedSource::new(sql, false, &self.gateway))
+        });
         self.noting_failure(kept)
-    }
-
-    /// Stores a prepared statement under its name. `said` is the text of the PREPARE statement; `None` for a Parse
-    /// message.
-    pub(crate) fn keep_statement(
-        &mut self,
-        name: &str,
-        prepared: PreparedStatement,
-        said: Option<&str>,
-    ) -> SqlResult<()> {
-        if !name.is_empty() {
-            if self.statements.contains_key(name) {
-                let message = format!("prepared statement \"{name}\" already exists");
-                return Err(SqlError::new(SqlState::DUPLICATE_PREPARED_STATEMENT, message));
-            }
-            check_count(self.statements.len(), "prepared statements")?;
-        }
-        let named = (!name.is_empty()).then(|| self.named_now(said.unwrap_or(&prepared.sql), said.is_some()));
-        self.statements.insert(name.to_owned(), Arc::new(PreparedStatement { named, ..prepared }));
-        Ok(())
     }
 
     /// Aborts the open transaction after an error, such as a protocol error, was sent to the client. `is_extended`
@@ -71,7 +54,7 @@ impl Session {
         let catalog = self.snapshot();
         if self.transaction.check().is_ok()
             && let Some((plan, command, analysis)) =
-                self.node.planner.find_text(sql, &declared, self.cache_scope(&catalog))
+                self.node.planner.find_text(sql, &declared, self.settings.cache_scope(&catalog))
         {
             let declared = if plan.param_types.is_empty() { declared } else { plan.param_types.clone() };
             return Ok(PreparedStatement {
@@ -87,15 +70,10 @@ impl Session {
         let prepared =
             self.prepare_read(sql.to_owned(), utility::read(sql, &self.backend.database.name)?, declared.clone())?;
         if let Some(analysis) = &prepared.analysis {
-            let scope = self.cache_scope(&analysis.catalog);
+            let scope = self.settings.cache_scope(&analysis.catalog);
             self.node.planner.offer_text((sql, &prepared.command), &declared, &prepared.plan, analysis, scope);
         }
         Ok(prepared)
-    }
-
-    /// Returns the session state that determines which cached statements this session may use.
-    pub(crate) fn cache_scope<'a>(&'a self, catalog: &'a Arc<CatalogSnapshot>) -> CacheScope<'a> {
-        CacheScope { catalog, settings_key: &self.settings.analysis_key, format: &self.settings.format }
     }
 
     /// Prepares a parsed statement. A utility statement (DDL and the like) gets no query plan.
@@ -158,20 +136,9 @@ impl Session {
         result_formats: &[Format],
     ) -> SqlResult<()> {
         let bound = self.bound(statement, param_formats, params, result_formats);
-        let kept = bound.and_then(|bound| self.keep_portal(portal, bound));
-        self.noting_failure(kept)
-    }
-
-    fn keep_portal(&mut self, portal: &str, bound: Portal) -> SqlResult<()> {
-        if !portal.is_empty() {
-            if self.portals.contains_key(portal) {
-                return Err(SqlError::new(SqlState::DUPLICATE_CURSOR, format!("cursor \"{portal}\" already exists")));
-            }
-            check_count(self.portals.len(), "portals")?;
-        }
         let savepoints = self.transaction.savepoint_count();
-        self.portals.insert(portal.to_owned(), Portal { savepoints, ..bound });
-        Ok(())
+        let kept = bound.and_then(|bound| self.portals.bind(portal, Portal { savepoints, ..bound }));
+        self.noting_failure(kept)
     }
 
     /// Completes a Bind whose Execute does not follow at once. As in PostgreSQL, a query locks its tables, is planned
@@ -297,7 +264,7 @@ impl Session {
             taken.resumed_rows = Some(0);
             // A SET since the portal's last Execute may have changed TimeZone or another output format.
             if let Progress::Running(running) = &mut taken.progress {
-                running.shape = self.with_present_formats(&running.shape);
+                running.shape = self.settings.with_present_formats(&running.shape);
             }
         }
         let runnable = self.transaction.check().and_then(|()| taken.check_runnable(portal));
@@ -366,7 +333,7 @@ impl Session {
     pub async fn sync(&mut self) -> SqlResult<()> {
         self.active = ActiveWork::Nothing;
         self.copy_in = None;
-        if self.in_block() {
+        if self.transaction.in_block() {
             return Ok(());
         }
         self.hold_cursors().await?;

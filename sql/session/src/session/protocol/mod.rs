@@ -5,8 +5,11 @@
 pub(super) mod batch;
 mod extended;
 pub(super) mod function_call;
+pub(super) mod outbox;
 pub(super) mod output;
 pub(super) mod portal;
+pub(super) mod portals;
+pub(super) mod prepared_statements;
 mod revalidate;
 pub(super) mod simple;
 mod statement_log;

@@ -60,11 +60,6 @@ impl Session {
         }
     }
 
-    /// Runs DISCARD PLANS: each prepared statement will be analysed again at its next use.
-    pub(crate) fn discard_plans(&mut self) {
-        self.statements.values_mut().for_each(|prepared| Arc::make_mut(prepared).analysis = None);
-    }
-
     /// Replans the portal's statement if its plan is not valid for `snapshot` and its user.
     pub(crate) fn revalidate(&mut self, portal: &mut Portal, snapshot: &Arc<CatalogSnapshot>) -> SqlResult<()> {
         if portal.plan.is_valid(snapshot) {
@@ -99,7 +94,7 @@ impl Session {
         let table = &plan.target().table;
         let is_newer =
             plan.index().is_some_and(|index| catalog.is_index_newer((table.id, index.descriptor.id), Some(read_ts)));
-        match is_newer || self.may_have_dead_rows(std::slice::from_ref(table), catalog) {
+        match is_newer || self.transaction.may_have_dead_rows(std::slice::from_ref(table), catalog) {
             true => self.replace_key_plan(portal, catalog, None),
             false => Ok(()),
         }
@@ -161,9 +156,7 @@ impl Session {
         let plan = Arc::new(StatementPlan { version, ..plan });
         let replanned =
             Arc::new(PreparedStatement { plan, analysis: Some(analysis), ..PreparedStatement::clone(prepared) });
-        if let Some(kept) = self.statements.values_mut().find(|kept| Arc::ptr_eq(kept, prepared)) {
-            *kept = Arc::clone(&replanned);
-        }
+        self.statements.replace(prepared, &replanned);
         Ok(replanned)
     }
 }

@@ -3,6 +3,7 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use catalog::error::{SqlError, SqlResult};
+use gateway::backend::Backend;
 use gateway::thread::yield_now;
 use syntax::{Command, check_no_parameters, split};
 
@@ -80,7 +81,7 @@ impl Session {
             self.active = ActiveWork::Simple(Box::new(queue));
             return Ok(());
         }
-        let queue = self.parsed(sql);
+        let queue = parse_message(&self.backend, sql);
         if queue.is_err() {
             self.transaction.message_us = None;
             self.fail(false);
@@ -100,7 +101,7 @@ impl Session {
     fn known(&mut self, sql: &str) -> Option<Portal> {
         self.transaction.check().ok()?;
         let (sql, catalog, planner) = (trimmed(sql), self.snapshot(), &self.node.planner);
-        let scope = self.cache_scope(&catalog);
+        let scope = self.settings.cache_scope(&catalog);
         let (plan, params) = planner.find_shape(sql, scope).or_else(|| {
             let (plan, ..) = planner.find_text(sql, &[], scope)?;
             plan.param_types.is_empty().then_some((plan, Vec::new()))
@@ -113,33 +114,6 @@ impl Session {
             }),
             params,
         ))
-    }
-
-    fn parsed(&mut self, sql: &str) -> SqlResult<Queue> {
-        let texts = split(sql);
-        let mut rest = VecDeque::with_capacity(texts.len());
-        let (mut at, mut characters) = (0, 0);
-        for text in &texts {
-            // Error positions count from the start of the whole message.
-            let begin = text.as_ptr() as usize - sql.as_ptr() as usize;
-            characters += sql[at..begin].chars().count();
-            at = begin;
-            let before = u32::try_from(characters).unwrap_or(0);
-            let read = utility::read(text, &self.backend.database.name).map_err(|error| {
-                let ended = sql[begin + text.len()..].starts_with(';');
-                let error = if ended { error.before_semicolon(text) } else { error };
-                error.shifted(before)
-            })?;
-            rest.push_back(SimpleStatement { sql: (*text).to_owned(), read, before });
-        }
-        if rest.is_empty() {
-            rest.push_back(SimpleStatement {
-                sql: String::new(),
-                read: ClassifiedStatement::Command(Command::Empty),
-                before: 0,
-            });
-        }
-        Ok(Queue::of(rest))
     }
 
     pub(crate) async fn next_of_queue(&mut self, mut queue: Box<Queue>) -> SqlResult<Option<Step>> {
@@ -196,7 +170,7 @@ impl Session {
     /// Plans the message's next statement. If none is left, commits the implicit transaction and returns `false`.
     async fn next_statement(&mut self, queue: &mut Queue) -> SqlResult<bool> {
         let Some(SimpleStatement { sql, read, before }) = queue.rest.pop_front() else {
-            if !self.in_block() {
+            if !self.transaction.in_block() {
                 self.hold_cursors().await?;
                 self.commit().await?;
             }
@@ -222,35 +196,47 @@ impl Session {
         };
         if let Some(analysis) = prepared.analysis.as_ref().filter(|_| queue.single) {
             let (sql, planner, scope) =
-                (trimmed(&prepared.sql), &self.node.planner, self.cache_scope(&analysis.catalog));
+                (trimmed(&prepared.sql), &self.node.planner, self.settings.cache_scope(&analysis.catalog));
             planner.offer_shape(sql, &prepared.plan, analysis, scope);
             planner.offer_text((sql, &prepared.command), &[], &prepared.plan, analysis, scope);
         }
-        let formats = self.simple_formats(&prepared.command);
+        let formats = self.portals.simple_formats(&prepared.command);
         queue.running = Some(Portal { formats, ..Portal::new(prepared, Vec::new()) });
         Ok(true)
     }
 
-    /// Returns whether the session is in an explicit transaction block.
-    pub(crate) fn in_block(&self) -> bool {
-        match &self.transaction.state {
-            State::Idle => false,
-            State::Open(open) => open.explicit,
-            State::Failed { explicit, .. } => *explicit,
-        }
-    }
-
-    /// Returns whether the running statement is one of several in a Query message. Outside of an explicit transaction
-    /// block, these form an implicit one (PostgreSQL manual, 55.2.2.1).
-    pub(crate) fn in_implicit_block(&self) -> bool {
-        split(&self.backend.current_query()).len() > 1
-    }
-
     /// Rolls back the implicit transaction after an error in a Query message.
     pub(crate) fn end_implicit(&mut self) {
-        if !self.in_block() {
-            self.end_portals();
+        if !self.transaction.in_block() {
+            self.portals.close_unheld();
             self.rollback();
         }
     }
+}
+
+fn parse_message(backend: &Backend, sql: &str) -> SqlResult<Queue> {
+    let texts = split(sql);
+    let mut rest = VecDeque::with_capacity(texts.len());
+    let (mut at, mut characters) = (0, 0);
+    for text in &texts {
+        // Error positions count from the start of the whole message.
+        let begin = text.as_ptr() as usize - sql.as_ptr() as usize;
+        characters += sql[at..begin].chars().count();
+        at = begin;
+        let before = u32::try_from(characters).unwrap_or(0);
+        let read = utility::read(text, &backend.database.name).map_err(|error| {
+            let ended = sql[begin + text.len()..].starts_with(';');
+            let error = if ended { error.before_semicolon(text) } else { error };
+            error.shifted(before)
+        })?;
+        rest.push_back(SimpleStatement { sql: (*text).to_owned(), read, before });
+    }
+    if rest.is_empty() {
+        rest.push_back(SimpleStatement {
+            sql: String::new(),
+            read: ClassifiedStatement::Command(Command::Empty),
+            before: 0,
+        });
+    }
+    Ok(Queue::of(rest))
 }

@@ -7,14 +7,11 @@ use catalog::{
     types::{Datum, PgType, text},
 };
 use gateway::backend::SQL_LOG;
-use sqlparser::ast::Statement;
-use syntax::{Command, identifier::relation_name, split};
+use syntax::split;
 
-use super::portal::{Portal, PreparedStatement};
-use crate::{
-    plan::PlanKind,
-    session::{Session, settings::log_settings::LogClass},
-};
+use super::portal::Portal;
+use crate::session::settings::Settings;
+use crate::session::{Session, settings::log_settings::LogClass};
 
 /// Logs a line with the fields that identify the session.
 macro_rules! sql_log {
@@ -28,7 +25,7 @@ impl Session {
     /// Applies the values of ALTER SYSTEM to the session, if they have changed since its last statement.
     pub(crate) fn reload_system_settings(&mut self) {
         if let Some(changes) = self.settings.reload(self.catalog.current().roles()) {
-            self.changes.extend(changes);
+            self.outbox.add_parameter_changes(changes);
             // The search path may have changed.
             self.schema_changes += 1;
         }
@@ -70,9 +67,10 @@ impl Session {
     /// Logs a client's statement before it starts, if `log_statement` covers it.
     pub(crate) fn log_statement(&self, portal: &Portal) {
         let setting = self.settings.typed.log.statement;
-        if setting != LogClass::None && self.log_class(&portal.prepared) <= setting {
-            let (statement, parameters) = (pg::without_passwords(&portal.prepared.sql).trim(), self.parameters(portal));
-            let prepare = self.executed_by(&portal.prepared).map(|executed| executed.sql.as_str());
+        if setting != LogClass::None && self.statements.log_class(&portal.prepared) <= setting {
+            let (statement, parameters) =
+                (pg::without_passwords(&portal.prepared.sql).trim(), logged_parameters(&self.settings, portal));
+            let prepare = self.statements.executed_by(&portal.prepared).map(|executed| executed.sql.as_str());
             sql_log!(self, statement, parameters, prepare, "statement");
         }
     }
@@ -94,7 +92,7 @@ impl Session {
         let query = self.backend.current_query();
         let statements = split(&query).into_iter().map(|statement| pg::without_passwords(statement).trim());
         let statement = Vec::from_iter(statements).join("; ");
-        let parameters = portal.and_then(|name| self.parameters(self.portals.get(name)?));
+        let parameters = portal.and_then(|name| logged_parameters(&self.settings, self.portals.get(name)?));
         match error {
             Some(error) => {
                 sql_log!(self, duration_ms, sqlstate = error.sqlstate.0, statement, parameters, "statement failed")
@@ -102,58 +100,27 @@ impl Session {
             None => sql_log!(self, duration_ms, statement, parameters, "duration"),
         }
     }
+}
 
-    /// Classifies a statement as PostgreSQL's `GetCommandLogLevel` does.
-    fn log_class(&self, prepared: &PreparedStatement) -> LogClass {
-        let of_rows = |changes_rows| if changes_rows { LogClass::Mod } else { LogClass::All };
-        match &prepared.plan.kind {
-            PlanKind::Key(_) | PlanKind::Query(_) => of_rows(prepared.plan.changes_rows()),
-            PlanKind::Copy(copy) => of_rows(copy.what.from),
-            PlanKind::Define(_) | PlanKind::CreateAs(_) => LogClass::Ddl,
-            PlanKind::Utility => prepared.utility.as_ref().map_or(LogClass::Ddl, |utility| utility.log_class()),
-            PlanKind::Explain(explain) if explain.options.analyze => match explain.inner.command {
-                Command::CreateAs(_) => LogClass::Ddl,
-                // The statement under EXPLAIN ANALYZE is not planned yet, so assume that it modifies rows.
-                _ => LogClass::Mod,
-            },
-            PlanKind::Command(_) => {
-                of_rows(self.executed_by(prepared).is_some_and(|executed| executed.plan.changes_rows()))
-            }
-            PlanKind::Explain(_)
-            | PlanKind::Empty
-            | PlanKind::Declare(_)
-            | PlanKind::Prepare(_)
-            | PlanKind::Fetch(_) => LogClass::All,
-        }
+/// Formats the parameters of a Bind message as `$1 = 'x', $2 = NULL`; `None` if there are none, or they are not logged.
+fn logged_parameters(settings: &Settings, portal: &Portal) -> Option<String> {
+    let limit = settings.typed.log.parameter_max_length.unwrap_or(usize::MAX);
+    // Do not log the parameters of a simple-protocol statement: they are only its own literals.
+    if portal.prepared.simple || portal.params.is_empty() || limit == 0 {
+        return None;
     }
-
-    /// Returns the prepared statement that an EXECUTE names; `None` for any other statement.
-    fn executed_by(&self, prepared: &PreparedStatement) -> Option<&PreparedStatement> {
-        let PlanKind::Command(command) = &prepared.plan.kind else { return None };
-        let Statement::Execute { name: Some(name), .. } = &**command else { return None };
-        self.statements.get(&relation_name(name).ok()?.name).map(|executed| &**executed)
-    }
-
-    /// Formats the parameters of a Bind message as `$1 = 'x', $2 = NULL`; `None` if there are none, or they are not logged.
-    fn parameters(&self, portal: &Portal) -> Option<String> {
-        let limit = self.settings.typed.log.parameter_max_length.unwrap_or(usize::MAX);
-        // Do not log the parameters of a simple-protocol statement: they are only its own literals.
-        if portal.prepared.simple || portal.params.is_empty() || limit == 0 {
-            return None;
+    let shown = |datum: &Datum, pg_type: PgType| {
+        if datum.is_null() {
+            return "NULL".to_owned();
         }
-        let shown = |datum: &Datum, pg_type: PgType| {
-            if datum.is_null() {
-                return "NULL".to_owned();
-            }
-            let mut value = String::new();
-            text::format(datum, pg_type.plain(), &self.settings.format, &mut value);
-            let head = &value[..value.floor_char_boundary(limit)];
-            format!("'{}{}'", head.replace('\'', "''"), if head.len() < value.len() { "..." } else { "" })
-        };
-        let mut all = String::new();
-        for ((datum, pg_type), number) in portal.params.iter().zip(&portal.prepared.plan.param_types).zip(1..) {
-            let _ = write!(all, "{}${number} = {}", if number > 1 { ", " } else { "" }, shown(datum, *pg_type));
-        }
-        Some(all)
+        let mut value = String::new();
+        text::format(datum, pg_type.plain(), &settings.format, &mut value);
+        let head = &value[..value.floor_char_boundary(limit)];
+        format!("'{}{}'", head.replace('\'', "''"), if head.len() < value.len() { "..." } else { "" })
+    };
+    let mut all = String::new();
+    for ((datum, pg_type), number) in portal.params.iter().zip(&portal.prepared.plan.param_types).zip(1..) {
+        let _ = write!(all, "{}${number} = {}", if number > 1 { ", " } else { "" }, shown(datum, *pg_type));
     }
+    Some(all)
 }

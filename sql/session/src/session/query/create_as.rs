@@ -134,10 +134,10 @@ impl Session {
             name.name = format!("flaredb_new_{}", self.gateway.new_ids(1).await?);
             table.name.name.clone_from(&name.name);
         }
-        let notices = self.notices.len();
+        let notices = self.outbox.notice_count();
         self.schema_change(SchemaStatement::Ddl(&Ddl::CreateTable(table), &create.query), false).await?;
         // This CREATE TABLE raises a notice only if IF NOT EXISTS found the table, so no notice means it was created.
-        let is_created = self.notices.len() == notices;
+        let is_created = self.outbox.notice_count() == notices;
         if is_created && (is_view || may_hide) {
             Box::pin(self.postpone_recording(&name)).await?;
         }

@@ -13,6 +13,7 @@ use executor::{
     plan_cache::{CachedPlan, CachedQuery},
 };
 use futures::future::BoxFuture;
+use gateway::Gateway;
 use kv::RoundTrips;
 use pg::{Value, ddl::Utility};
 use planner::{
@@ -157,7 +158,7 @@ impl Session {
         began: kv::Instant,
     ) -> SqlResult<Vec<ExplainQuery>> {
         let mut first_plan = self.come_in(&mut portal, false).await?.plan;
-        let (plan, planning) = (Arc::clone(&portal.plan), self.time_since(began));
+        let (plan, planning) = (Arc::clone(&portal.plan), time_since(&self.gateway, began));
         plan.check_privileges()?;
         let reports = match &plan.kind {
             PlanKind::Key(key_plan) => vec![self.explain_key_plan(key_plan, portal, options).await?],
@@ -187,10 +188,6 @@ impl Session {
         Ok(reports.into_iter().map(with_summary).collect())
     }
 
-    fn time_since(&self, began: kv::Instant) -> Duration {
-        self.gateway.config().clock.now().since(began)
-    }
-
     fn explain_query(
         &mut self,
         query: &Arc<CachedQuery>,
@@ -203,8 +200,8 @@ impl Session {
             self.transaction.round_trips = Some(trips.clone());
             let measured = QueryOptions { plan, instruments: true, ..QueryOptions::default() };
             let mut running = self.start_query(query, parameters.to_vec(), measured)?;
-            self.fetch_rows(&mut running, |_, _| Ok(true))?;
-            self.finish_query(&mut running)?;
+            running.fetch_rows(self, |_, _| Ok(true))?;
+            running.finish(self)?;
             running.executor
         } else {
             let plan = plan.map_or_else(|| self.plan_query(query, parameters), |known| Ok(Arc::clone(&known.plan)))?;
@@ -212,7 +209,8 @@ impl Session {
             let (reader, _) = self.guard().block_on(self.reader())??;
             Executor::new(plan, parameters.to_vec(), reader, self.transaction.cumulative.spill.clone(), Demand::All)
         };
-        let (time, gateway, plan) = (self.time_since(began), Arc::clone(&self.gateway), Arc::clone(executor.plan()));
+        let (time, gateway, plan) =
+            (time_since(&self.gateway, began), Arc::clone(&self.gateway), Arc::clone(executor.plan()));
         executor.state.instrumentation.resize_with(plan.node_count, Default::default);
         for measured in &executor.state.instrumentation {
             trips.include(&measured.round_trips);
@@ -254,8 +252,10 @@ impl Session {
                 _ => return Err(SqlError::internal("an explained statement has ended without a tag")),
             }
         };
-        let (rows, time) =
-            (tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0), self.time_since(began));
+        let (rows, time) = (
+            tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0),
+            time_since(&self.gateway, began),
+        );
         plan.actual = Some(Instrumentation { loops: 1, rows, startup: time, total: time, ..Default::default() });
         plan.add_round_trips(&trips);
         Ok(QueryReport { plan, time, trips })
@@ -273,4 +273,8 @@ fn for_executor(command: &Command) -> Command {
 fn include_columnar(total: &RoundTrips, operator: &ColumnarOperator) {
     operator.trips.iter().for_each(|trips| total.include(trips));
     operator.inputs.iter().for_each(|input| include_columnar(total, input));
+}
+
+fn time_since(gateway: &Gateway, began: kv::Instant) -> Duration {
+    gateway.config().clock.now().since(began)
 }

@@ -1,7 +1,7 @@
 //! One query or write in the executor, for the client or within another statement. All of this runs on the session's thread.
 //!
 //! ```text
-//!   lock_query ─► start_query ─► fetch_rows, fetch_rows, … ─► finish_query
+//!   lock_query ─► start_query ─► fetch_rows, fetch_rows, … ─► finish
 //! ```
 
 pub(super) mod create_as;
@@ -170,7 +170,8 @@ impl Session {
             if !query.is_valid(&catalog) {
                 return Ok(false);
             }
-            if self.enter_fence(locks, &catalog, self.is_past())? == FenceOutcome::Yes
+            if self.transaction.enter_fence(locks, &catalog, self.transaction.is_past(), &self.catalog)?
+                == FenceOutcome::Yes
                 || thread::block_on(self.try_enter(locks, &catalog, query.text()))??
             {
                 return Ok(true);
@@ -202,7 +203,7 @@ impl Session {
         let plan = query.plan(parameters, settings, mode, &mut maker)?;
         let has_newer_index =
             |table| matches!(query.catalog().readable_at(table, read_ts), Cow::Owned(older) if older != *table);
-        let has_dead_rows = maker.session.may_have_dead_rows(&plan.scanned, query.catalog());
+        let has_dead_rows = maker.session.transaction.may_have_dead_rows(&plan.scanned, query.catalog());
         if has_dead_rows || (read_ts.is_some() && plan.scanned.iter().any(has_newer_index)) {
             return SessionPlanMaker { read_ts, has_dead_rows, ..maker }.make_plan(Some(parameters)).map(Arc::new);
         }
@@ -240,7 +241,7 @@ impl Session {
         let mut query = Arc::clone(query);
         let plan = options.plan.take().map_or_else(|| self.plan_and_lock(&mut query, &parameters, &options), Ok)?;
         self.admit_query(&query)?;
-        self.check_use_during_rewrite(&query, &plan.plan)?;
+        self.transaction.routines.check_use_during_rewrite(&query, &plan.plan)?;
         query.check_populated()?;
         let (reader, filling) = self.guard().block_on(async {
             let (mut reader, filling) = match options.reader.take() {
@@ -261,9 +262,9 @@ impl Session {
             self.usable(if query.writes { &query.tables } else { &query.locks }, &mut reader).await?;
             self.usable(&plan.locks, &mut reader).await.map(|()| (reader, filling))
         })??;
-        let is_outdated = options.reads_latest && self.isolation()?.keeps_snapshot();
+        let is_outdated = options.reads_latest && self.transaction.isolation(&self.settings)?.keeps_snapshot();
         let reader = if is_outdated { reader.at_fresh_snapshot() } else { reader };
-        let fills = (filling.is_some() && query.writes).then(|| self.fills_with(&query, &reader));
+        let fills = (filling.is_some() && query.writes).then(|| fills_with(&self.transaction.fills, &query, &reader));
         let spill = self.transaction.cumulative.spill.clone();
         let mut executor = Executor::new(Arc::clone(&plan.plan), parameters, reader.clone(), spill, options.demand);
         if options.instruments {
@@ -285,77 +286,6 @@ impl Session {
         })
     }
 
-    /// Returns the uncommitted new tables that `query` or an enclosing statement writes to. That includes writes by
-    /// foreign key actions.
-    fn fills_with(&self, query: &CachedQuery, reader: &Reader) -> OpenFills {
-        let (mut fills, catalog, newest) = (self.transaction.fills.clone(), query.catalog(), reader.reading_newest());
-        let written = query.tables.iter().filter(|(_, mode)| *mode == Mode::RowExclusive);
-        for table in written.flat_map(|(id, _)| catalog.reached_from(*id)).filter_map(|(id, _)| catalog.by_id(id)) {
-            fills.include(table.storage_id, &newest);
-        }
-        fills
-    }
-
-    /// Runs `work` with a query's executor. The query is listed in `active_queries` meanwhile.
-    pub(super) fn with_executor<T>(
-        &mut self,
-        running: &mut RunningQuery,
-        work: impl FnOnce(&mut Executor, &SessionHost<'_>, &Runtime<'_>) -> SqlResult<T>,
-    ) -> SqlResult<T> {
-        let RunningQuery { query, executor, reader, fills, scope, may_commit, .. } = running;
-        let outer_fills = fills.clone().map(|fills| std::mem::replace(&mut self.transaction.fills, fills));
-        self.transaction.active_queries.push(Arc::clone(query));
-        let scope = HostScope { query: Some(query), reader: Some(reader), call: scope, may_commit: *may_commit };
-        let result = self.with_runtime(query.statement().names(), scope, |host, runtime| work(executor, host, runtime));
-        self.transaction.active_queries.pop();
-        if let Some(fills) = outer_fills {
-            self.transaction.fills = fills;
-        }
-        result
-    }
-
-    /// Hands rows to `sink` while it returns `true`. Returns whether the query has no more rows.
-    pub(super) fn fetch_rows(
-        &mut self,
-        running: &mut RunningQuery,
-        mut sink: impl FnMut(&Executor, &Runtime<'_>) -> SqlResult<bool>,
-    ) -> SqlResult<bool> {
-        if let Some(error) = running.deferred_error.take() {
-            return Err(*error);
-        }
-        let mut count = 0;
-        running.is_exhausted = running.is_exhausted
-            || self.with_executor(running, |executor, host, runtime| {
-                while executor.next_row(host, runtime)? {
-                    count += 1;
-                    if !sink(executor, runtime)? {
-                        return Ok(false);
-                    }
-                }
-                Ok(true)
-            })?;
-        running.row_count += count;
-        Ok(running.is_exhausted)
-    }
-
-    /// Ends a query. A write first runs to completion, including its AFTER triggers. Returns the number of rows written
-    /// or returned.
-    pub(super) fn finish_query(&mut self, running: &mut RunningQuery) -> SqlResult<u64> {
-        if running.query.write_kind.is_some() {
-            self.fetch_rows(running, |_, _| Ok(true))?;
-        }
-        if running.query.writes {
-            tracing::trace!(write_path = "executor");
-            if running.executor.needs_finish() {
-                self.with_executor(running, |executor, host, runtime| executor.finish(host, runtime))?;
-            }
-        }
-        if let Some(filling) = running.filling.take() {
-            thread::block_on(Box::pin(self.commit_filling(Some(filling))))??;
-        }
-        Ok(if running.query.write_kind.is_some() { running.executor.state.writes.row_count } else { running.row_count })
-    }
-
     /// Starts a query whose tables are locked, hands its rows to `sink` while that returns `true`, and ends it.
     pub(super) fn run_query(
         &mut self,
@@ -365,8 +295,8 @@ impl Session {
         sink: impl FnMut(&Executor, &Runtime<'_>) -> SqlResult<bool>,
     ) -> SqlResult<u64> {
         let mut running = self.start_query(query, parameters, options)?;
-        self.fetch_rows(&mut running, sink)?;
-        self.finish_query(&mut running)
+        running.fetch_rows(self, sink)?;
+        running.finish(self)
     }
 }
 
@@ -380,4 +310,76 @@ impl RunningQuery {
     pub(super) fn fix_snapshot(&self, session: &Session) -> SqlResult<()> {
         Ok(session.guard().block_on(self.reader.main().read_ts())?.map(drop)?)
     }
+
+    /// Runs `work` with a query's executor. The query is listed in `active_queries` meanwhile.
+    pub(super) fn with_executor<T>(
+        &mut self,
+        session: &mut Session,
+        work: impl FnOnce(&mut Executor, &SessionHost<'_>, &Runtime<'_>) -> SqlResult<T>,
+    ) -> SqlResult<T> {
+        let RunningQuery { query, executor, reader, fills, scope, may_commit, .. } = self;
+        let outer_fills = fills.clone().map(|fills| std::mem::replace(&mut session.transaction.fills, fills));
+        session.transaction.active_queries.push(Arc::clone(query));
+        let scope = HostScope { query: Some(query), reader: Some(reader), call: scope, may_commit: *may_commit };
+        let result =
+            session.with_runtime(query.statement().names(), scope, |host, runtime| work(executor, host, runtime));
+        session.transaction.active_queries.pop();
+        if let Some(fills) = outer_fills {
+            session.transaction.fills = fills;
+        }
+        result
+    }
+
+    /// Hands rows to `sink` while it returns `true`. Returns whether the query has no more rows.
+    pub(super) fn fetch_rows(
+        &mut self,
+        session: &mut Session,
+        mut sink: impl FnMut(&Executor, &Runtime<'_>) -> SqlResult<bool>,
+    ) -> SqlResult<bool> {
+        if let Some(error) = self.deferred_error.take() {
+            return Err(*error);
+        }
+        let mut count = 0;
+        self.is_exhausted = self.is_exhausted
+            || self.with_executor(session, |executor, host, runtime| {
+                while executor.next_row(host, runtime)? {
+                    count += 1;
+                    if !sink(executor, runtime)? {
+                        return Ok(false);
+                    }
+                }
+                Ok(true)
+            })?;
+        self.row_count += count;
+        Ok(self.is_exhausted)
+    }
+
+    /// Ends a query. A write first runs to completion, including its AFTER triggers. Returns the number of rows written
+    /// or returned.
+    pub(super) fn finish(&mut self, session: &mut Session) -> SqlResult<u64> {
+        if self.query.write_kind.is_some() {
+            self.fetch_rows(session, |_, _| Ok(true))?;
+        }
+        if self.query.writes {
+            tracing::trace!(write_path = "executor");
+            if self.executor.needs_finish() {
+                self.with_executor(session, |executor, host, runtime| executor.finish(host, runtime))?;
+            }
+        }
+        if let Some(filling) = self.filling.take() {
+            thread::block_on(Box::pin(session.commit_filling(Some(filling))))??;
+        }
+        Ok(if self.query.write_kind.is_some() { self.executor.state.writes.row_count } else { self.row_count })
+    }
+}
+
+/// Returns the uncommitted new tables that `query` or an enclosing statement writes to. That includes writes by
+/// foreign key actions.
+fn fills_with(outer: &OpenFills, query: &CachedQuery, reader: &Reader) -> OpenFills {
+    let (mut fills, catalog, newest) = (outer.clone(), query.catalog(), reader.reading_newest());
+    let written = query.tables.iter().filter(|(_, mode)| *mode == Mode::RowExclusive);
+    for table in written.flat_map(|(id, _)| catalog.reached_from(*id)).filter_map(|(id, _)| catalog.by_id(id)) {
+        fills.include(table.storage_id, &newest);
+    }
+    fills
 }

@@ -82,6 +82,147 @@ impl QueryRows {
         }
         has_rewound
     }
+
+    /// Reads up to `left` rows from a cursor into `buffer`, backward if `left` is negative. Stops early if the buffer
+    /// is full. Updates `left` to the number of rows still to read, or to 0 at the end of the result.
+    pub(crate) fn read_rows(&mut self, session: &mut Session, left: &mut i64, buffer: &mut RowBuffer) -> SqlResult<()> {
+        if self.is_reversible() {
+            return self.read_reversible(session, left, buffer);
+        }
+        let (width, QueryRows { running, rows, .. }) = (self.query.column_types.len(), self);
+        if *left < 0 && !rows.is_scrollable() {
+            return Err(forward_only());
+        }
+        let mut row = Vec::new();
+        while *left < 0 || (*left > 0 && rows.position() < rows.count()) {
+            rows.move_to(rows.position().saturating_add_signed(left.signum()))?;
+            let is_on_row = rows.current(&mut row)?;
+            *left = if is_on_row { *left - left.signum() } else { 0 };
+            rows.set_address(row.drain(width.min(row.len())..));
+            if is_on_row && !buffer.push(row.drain(..)) {
+                return Ok(());
+            }
+        }
+        if let Some(query) = running.as_mut().filter(|_| *left > 0) {
+            let is_exhausted = query.fetch_rows(session, |executor, _| {
+                rows.pass(executor.row())?;
+                *left -= 1;
+                rows.set_address(executor.row().skip(width).cloned());
+                Ok(buffer.push(executor.row().take(width).cloned()) && *left > 0)
+            })?;
+            session.transaction.check_schema_current(&session.catalog)?;
+            if !is_exhausted {
+                return Ok(());
+            }
+            query.finish(session)?;
+            *running = None;
+        }
+        if std::mem::take(left) > 0 { rows.move_to(rows.count() + 1) } else { Ok(()) }
+    }
+
+    /// Like [`QueryRows::read_rows`], for a cursor whose executor is reversible.
+    fn read_reversible(&mut self, session: &mut Session, left: &mut i64, buffer: &mut RowBuffer) -> SqlResult<()> {
+        let QueryRows { query, running: Some(running), rows, .. } = self else { return Ok(()) };
+        let (width, direction) =
+            (query.column_types.len(), if *left < 0 { Direction::Backward } else { Direction::Forward });
+        running.with_executor(session, |executor, host, runtime| {
+            while *left != 0 {
+                let is_on_row = executor.step(direction, host, runtime)?;
+                rows.follow(direction, is_on_row);
+                *left = if is_on_row { *left - left.signum() } else { 0 };
+                rows.set_address(executor.row().skip(width).cloned());
+                if is_on_row && !buffer.push(executor.row().take(width).cloned()) {
+                    break;
+                }
+            }
+            Ok(())
+        })?;
+        session.transaction.check_schema_current(&session.catalog)
+    }
+
+    /// Moves a cursor to a position that it has passed. As in PostgreSQL, a reversible one that `may_rewind` starts
+    /// over if the position is in the first half of the rows behind it.
+    fn return_to(&mut self, session: &mut Session, position: u64, may_rewind: bool) -> SqlResult<()> {
+        if !self.is_reversible() {
+            return self.rows.move_to(position);
+        }
+        if may_rewind && position <= self.rows.count() / 2 {
+            self.rewind();
+        }
+        let distance = position.cast_signed() - self.rows.position().cast_signed();
+        self.skip_rows(session, distance).map(drop)
+    }
+
+    /// Skips rows without returning them. Returns how many were skipped.
+    pub(crate) fn skip_rows(&mut self, session: &mut Session, mut left: i64) -> SqlResult<u64> {
+        let mut count = 0;
+        while left != 0 {
+            let mut buffer = RowBuffer::discarding();
+            session.guard().check(0)?;
+            self.read_rows(session, &mut left, &mut buffer)?;
+            count += buffer.count as u64;
+        }
+        Ok(count)
+    }
+
+    /// Positions the cursor for a FETCH with this `motion`, just before the first row to return. Returns how many rows
+    /// to read from there; a negative number means backward (PostgreSQL manual, FETCH).
+    pub(crate) fn seek(&mut self, session: &mut Session, motion: CursorMotion) -> SqlResult<i64> {
+        let position = self.rows.position();
+        let offset = match motion {
+            CursorMotion::By(0) | CursorMotion::ToRelative(0) if !(1..=self.rows.count()).contains(&position) => {
+                return Ok(0);
+            }
+            CursorMotion::By(0) | CursorMotion::ToRelative(0) => {
+                return self.return_to(session, position - 1, false).map(|()| 1);
+            }
+            CursorMotion::By(count) => return Ok(count),
+            CursorMotion::ToRelative(offset) => offset,
+            CursorMotion::To(0) => return self.return_to(session, 0, true).map(|()| 0),
+            CursorMotion::To(row @ 1..) if row as u64 <= position.max(self.rows.count()) => {
+                return self.return_to(session, row as u64 - 1, true).map(|()| 1);
+            }
+            CursorMotion::To(row @ 1..) => row - position as i64,
+            CursorMotion::To(from_end) => self.skip_rows(session, i64::MAX).map(|_| from_end)?,
+        };
+        self.skip_rows(session, offset - offset.signum()).map(|_| offset.signum())
+    }
+
+    /// Runs MOVE. Returns the number of rows that FETCH would have returned.
+    pub(crate) fn move_over(&mut self, session: &mut Session, motion: CursorMotion) -> SqlResult<u64> {
+        if matches!(motion, CursorMotion::By(0) | CursorMotion::ToRelative(0)) {
+            return Ok((1..=self.rows.count()).contains(&self.rows.position()).into());
+        }
+        let rows_behind = self.rows.position().saturating_sub(1);
+        if motion == CursorMotion::By(-i64::MAX) && self.rewind() {
+            return Ok(rows_behind);
+        }
+        let left = self.seek(session, motion)?;
+        self.skip_rows(session, left)
+    }
+
+    /// Runs a query to its end, and stores the rows that were not fetched yet.
+    pub(crate) fn materialize(&mut self, session: &mut Session) -> SqlResult<()> {
+        let Some(mut running) = self.running.take() else { return Ok(()) };
+        running.fetch_rows(session, |executor, _| self.rows.store(executor.row()).map(|()| true))?;
+        running.finish(session)?;
+        session.return_sequence_values()?;
+        session.transaction.check_schema_current(&session.catalog)
+    }
+
+    /// Stores the rows of a cursor that outlives its transaction. As in PostgreSQL, a reversible one computes all of
+    /// them again.
+    pub(crate) fn materialize_for_hold(&mut self, session: &mut Session) -> SqlResult<()> {
+        let (position, is_at_end) = (self.rows.position(), self.is_at_end());
+        let has_rewound = self.rewind();
+        self.materialize(session)?;
+        if !has_rewound {
+            return Ok(());
+        }
+        self.rows.hold();
+        let end = self.rows.count() + 1;
+        self.rows.move_to(if is_at_end { end } else { position.min(end) })
+    }
 }
 
 impl Portal {
@@ -123,7 +264,7 @@ impl Session {
         bound: BoundPlan,
         (single, again): (bool, bool),
     ) -> SqlResult<RunningStatement> {
-        let mut result = RunningStatement::new(self.shape(&portal.plan), Tag::Select);
+        let mut result = RunningStatement::new(self.settings.row_shape(&portal.plan), Tag::Select);
         let mut rows = CursorRows::new(
             portal.cursor.map_or(Some(false), |cursor| cursor.scroll),
             &self.transaction.cumulative.spill,
@@ -159,14 +300,14 @@ impl Session {
             }
             let writes = &mut running.executor.state.writes;
             writes.commit_follows = single && !again && statement.queries.len() == 1;
-            writes.is_repeatable = writes.commit_follows && self.is_repeatable(portal);
+            writes.is_repeatable = writes.commit_follows && self.transaction.is_repeatable(portal);
             let is_main = statement.main == Some(at);
             let keeps = shown == Some(at);
-            self.fetch_rows(
-                &mut running,
+            running.fetch_rows(
+                self,
                 |executor, _| if keeps { rows.store(executor.row()).map(|()| true) } else { Ok(true) },
             )?;
-            let processed = self.finish_query(&mut running)?;
+            let processed = running.finish(self)?;
             count = if is_main { processed } else { count };
         }
         let write_kind = statement.main_query().and_then(|query| query.write_kind).or(statement.write_kind);
@@ -194,166 +335,15 @@ impl Session {
     ) -> SqlResult<()> {
         let Source::Query(source) = &mut running.source else { return Ok(()) };
         let (mut buffer, generation) = (RowBuffer::default(), self.settings.generation);
-        self.read_rows(source, &mut most.map_or(i64::MAX, |most| most as i64), &mut buffer)?;
+        source.read_rows(self, &mut most.map_or(i64::MAX, |most| most as i64), &mut buffer)?;
         if self.settings.generation != generation {
-            running.shape = self.with_present_formats(&running.shape);
+            running.shape = self.settings.with_present_formats(&running.shape);
         }
         running.is_drained = source.is_at_end();
         if buffer.count > 0 {
             running.ready.push_back(self.client_rows(&source.query, buffer, &running.shape, formats)?);
         }
         Ok(())
-    }
-
-    /// Returns `shape` with the session's current format settings, for the remaining rows of a result.
-    pub(crate) fn with_present_formats(&self, shape: &RowShape) -> Arc<RowShape> {
-        Arc::new(RowShape { types: shape.types.clone(), settings: self.settings.format.clone() })
-    }
-
-    /// Reads up to `left` rows from a cursor into `buffer`, backward if `left` is negative. Stops early if the buffer
-    /// is full. Updates `left` to the number of rows still to read, or to 0 at the end of the result.
-    pub(crate) fn read_rows(
-        &mut self,
-        source: &mut QueryRows,
-        left: &mut i64,
-        buffer: &mut RowBuffer,
-    ) -> SqlResult<()> {
-        if source.is_reversible() {
-            return self.read_reversible(source, left, buffer);
-        }
-        let (width, QueryRows { running, rows, .. }) = (source.query.column_types.len(), source);
-        if *left < 0 && !rows.is_scrollable() {
-            return Err(forward_only());
-        }
-        let mut row = Vec::new();
-        while *left < 0 || (*left > 0 && rows.position() < rows.count()) {
-            rows.move_to(rows.position().saturating_add_signed(left.signum()))?;
-            let is_on_row = rows.current(&mut row)?;
-            *left = if is_on_row { *left - left.signum() } else { 0 };
-            rows.set_address(row.drain(width.min(row.len())..));
-            if is_on_row && !buffer.push(row.drain(..)) {
-                return Ok(());
-            }
-        }
-        if let Some(query) = running.as_mut().filter(|_| *left > 0) {
-            let is_exhausted = self.fetch_rows(query, |executor, _| {
-                rows.pass(executor.row())?;
-                *left -= 1;
-                rows.set_address(executor.row().skip(width).cloned());
-                Ok(buffer.push(executor.row().take(width).cloned()) && *left > 0)
-            })?;
-            self.checked()?;
-            if !is_exhausted {
-                return Ok(());
-            }
-            self.finish_query(query)?;
-            *running = None;
-        }
-        if std::mem::take(left) > 0 { rows.move_to(rows.count() + 1) } else { Ok(()) }
-    }
-
-    /// Like [`Session::read_rows`], for a cursor whose executor is reversible.
-    fn read_reversible(&mut self, source: &mut QueryRows, left: &mut i64, buffer: &mut RowBuffer) -> SqlResult<()> {
-        let QueryRows { query, running: Some(running), rows, .. } = source else { return Ok(()) };
-        let (width, direction) =
-            (query.column_types.len(), if *left < 0 { Direction::Backward } else { Direction::Forward });
-        self.with_executor(running, |executor, host, runtime| {
-            while *left != 0 {
-                let is_on_row = executor.step(direction, host, runtime)?;
-                rows.follow(direction, is_on_row);
-                *left = if is_on_row { *left - left.signum() } else { 0 };
-                rows.set_address(executor.row().skip(width).cloned());
-                if is_on_row && !buffer.push(executor.row().take(width).cloned()) {
-                    break;
-                }
-            }
-            Ok(())
-        })?;
-        self.checked()
-    }
-
-    /// Moves a cursor to a position that it has passed. As in PostgreSQL, a reversible one that `may_rewind` starts
-    /// over if the position is in the first half of the rows behind it.
-    fn return_to(&mut self, source: &mut QueryRows, position: u64, may_rewind: bool) -> SqlResult<()> {
-        if !source.is_reversible() {
-            return source.rows.move_to(position);
-        }
-        if may_rewind && position <= source.rows.count() / 2 {
-            source.rewind();
-        }
-        let distance = position.cast_signed() - source.rows.position().cast_signed();
-        self.skip_rows(source, distance).map(drop)
-    }
-
-    /// Skips rows without returning them. Returns how many were skipped.
-    pub(crate) fn skip_rows(&mut self, source: &mut QueryRows, mut left: i64) -> SqlResult<u64> {
-        let mut count = 0;
-        while left != 0 {
-            let mut buffer = RowBuffer::discarding();
-            self.guard().check(0)?;
-            self.read_rows(source, &mut left, &mut buffer)?;
-            count += buffer.count as u64;
-        }
-        Ok(count)
-    }
-
-    /// Positions the cursor for a FETCH with this `motion`, just before the first row to return. Returns how many rows
-    /// to read from there; a negative number means backward (PostgreSQL manual, FETCH).
-    pub(crate) fn seek(&mut self, source: &mut QueryRows, motion: CursorMotion) -> SqlResult<i64> {
-        let position = source.rows.position();
-        let offset = match motion {
-            CursorMotion::By(0) | CursorMotion::ToRelative(0) if !(1..=source.rows.count()).contains(&position) => {
-                return Ok(0);
-            }
-            CursorMotion::By(0) | CursorMotion::ToRelative(0) => {
-                return self.return_to(source, position - 1, false).map(|()| 1);
-            }
-            CursorMotion::By(count) => return Ok(count),
-            CursorMotion::ToRelative(offset) => offset,
-            CursorMotion::To(0) => return self.return_to(source, 0, true).map(|()| 0),
-            CursorMotion::To(row @ 1..) if row as u64 <= position.max(source.rows.count()) => {
-                return self.return_to(source, row as u64 - 1, true).map(|()| 1);
-            }
-            CursorMotion::To(row @ 1..) => row - position as i64,
-            CursorMotion::To(from_end) => self.skip_rows(source, i64::MAX).map(|_| from_end)?,
-        };
-        self.skip_rows(source, offset - offset.signum()).map(|_| offset.signum())
-    }
-
-    /// Runs MOVE. Returns the number of rows that FETCH would have returned.
-    pub(crate) fn move_over(&mut self, source: &mut QueryRows, motion: CursorMotion) -> SqlResult<u64> {
-        if matches!(motion, CursorMotion::By(0) | CursorMotion::ToRelative(0)) {
-            return Ok((1..=source.rows.count()).contains(&source.rows.position()).into());
-        }
-        let rows_behind = source.rows.position().saturating_sub(1);
-        if motion == CursorMotion::By(-i64::MAX) && source.rewind() {
-            return Ok(rows_behind);
-        }
-        let left = self.seek(source, motion)?;
-        self.skip_rows(source, left)
-    }
-
-    /// Runs a query to its end, and stores the rows that were not fetched yet.
-    pub(crate) fn materialize(&mut self, source: &mut QueryRows) -> SqlResult<()> {
-        let Some(mut running) = source.running.take() else { return Ok(()) };
-        self.fetch_rows(&mut running, |executor, _| source.rows.store(executor.row()).map(|()| true))?;
-        self.finish_query(&mut running)?;
-        self.return_sequence_values()?;
-        self.checked()
-    }
-
-    /// Stores the rows of a cursor that outlives its transaction. As in PostgreSQL, a reversible one computes all of
-    /// them again.
-    pub(crate) fn materialize_for_hold(&mut self, source: &mut QueryRows) -> SqlResult<()> {
-        let (position, is_at_end) = (source.rows.position(), source.is_at_end());
-        let has_rewound = source.rewind();
-        self.materialize(source)?;
-        if !has_rewound {
-            return Ok(());
-        }
-        source.rows.hold();
-        let end = source.rows.count() + 1;
-        source.rows.move_to(if is_at_end { end } else { position.min(end) })
     }
 
     /// Gives back the sequence values that the statement has reserved in advance but not used.

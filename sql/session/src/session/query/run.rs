@@ -67,7 +67,7 @@ impl Session {
 
     /// Returns the row locking options of the running statement.
     pub(crate) fn locking(&mut self, sql: &str) -> SqlResult<RowLocking> {
-        let timeout = self.lock_timeout();
+        let timeout = self.settings.typed.lock_timeout;
         let isolation = self.open(false)?.isolation;
         Ok(RowLocking { isolation, timeout, label: locking::label(sql) })
     }
@@ -78,11 +78,6 @@ impl Session {
             State::Open(open) => open.now_us,
             _ => self.transaction.message_us.unwrap_or_else(|| self.gateway.now_us()) as i64,
         }
-    }
-
-    /// Returns `lock_timeout`; `None` means no limit.
-    pub(crate) fn lock_timeout(&self) -> Option<Duration> {
-        self.settings.typed.lock_timeout
     }
 
     /// Starts a new statement: clears earlier cancel requests and per-statement state, and starts `statement_timeout`.
@@ -122,7 +117,7 @@ impl Session {
         let (checkpoint, mut retries) = ((single && has_steps).then(|| Box::new(self.checkpoint())), 0);
         loop {
             match (self.start_command(portal, single).await, &checkpoint) {
-                (Err(error), Some(checkpoint)) if self.may_retry(&error) && retries < STEP_RETRIES => {
+                (Err(error), Some(checkpoint)) if self.transaction.may_retry(&error) && retries < STEP_RETRIES => {
                     retries += 1;
                     self.rewind(checkpoint);
                 }
@@ -230,7 +225,8 @@ impl Session {
             };
             let is_stale = std::mem::take(&mut self.transaction.is_speculative) && may_come_from_stale_row(&error);
             let unknown = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
-            let again = self.may_retry(&error) || (unknown && self.gateway.plant().has(Planted::RetryUnknownCommit));
+            let again = self.transaction.may_retry(&error)
+                || (unknown && self.gateway.plant().has(Planted::RetryUnknownCommit));
             match &checkpoint {
                 Some(checkpoint) if is_stale || (again && retries < MAX_RETRIES) => self.rewind(checkpoint),
                 _ => {
@@ -287,7 +283,7 @@ impl Session {
         };
         running.single = single;
         if single && !running.is_reading() && self.transaction.open().is_some() {
-            self.checked()?;
+            self.transaction.check_schema_current(&self.catalog)?;
             self.commit().await?;
         }
         Ok(running)
@@ -378,12 +374,17 @@ impl Session {
                 thread::enter().await?;
                 bound = self.bind_plan(&statement, portal)?;
                 if let Some(plan) = bound.plan.as_ref().filter(|plan| !plan.locks.is_empty()) {
-                    entered = self.enter_fence(&plan.locks, &catalog, portal.plan.as_of.is_some() || self.is_past())?;
+                    entered = self.transaction.enter_fence(
+                        &plan.locks,
+                        &catalog,
+                        portal.plan.as_of.is_some() || self.transaction.is_past(),
+                        &self.catalog,
+                    )?;
                 }
             }
             let wanted = match entered {
                 FenceOutcome::Yes => {
-                    if self.isolation()?.keeps_snapshot() {
+                    if self.transaction.isolation(&self.settings)?.keeps_snapshot() {
                         self.transaction.snapshot_catalog.get_or_insert(catalog);
                     }
                     break;
@@ -397,7 +398,7 @@ impl Session {
             if !single {
                 Box::pin(self.snapshot_before_wait()).await?;
             }
-            let ask = self.ask(&portal.prepared.sql);
+            let ask = self.settings.lock_request(&portal.prepared.sql);
             Box::pin(self.wait_for_table(wanted, &ask)).await?;
             if single {
                 // Restart the transaction, so that its snapshot is taken after the wait for the table lock.
@@ -415,7 +416,9 @@ impl Session {
     /// After PREPARE in a transaction block, takes the transaction's snapshot and locks the tables that the prepared
     /// statement names. If that fails, the prepared statement is removed.
     async fn lock_prepared(&mut self, name: &str) -> SqlResult<()> {
-        let Some(prepared) = self.statements.get(name).filter(|_| self.in_block()).cloned() else { return Ok(()) };
+        let Some(prepared) = self.statements.get(name).filter(|_| self.transaction.in_block()).cloned() else {
+            return Ok(());
+        };
         self.lock_named_tables(&prepared).await.inspect_err(|_| _ = self.statements.remove(name))
     }
 
@@ -444,46 +447,25 @@ impl Session {
         if let PlanKind::Key(plan) = &portal.plan.kind {
             plan.target().table.check_populated()?;
         }
-        let past = portal.plan.as_of.is_some() || self.is_past();
-        self.enter_fence(portal.plan.locks(), &catalog, past).map(|entered| (catalog, entered))
+        let past = portal.plan.as_of.is_some() || self.transaction.is_past();
+        self.transaction
+            .enter_fence(portal.plan.locks(), &catalog, past, &self.catalog)
+            .map(|entered| (catalog, entered))
     }
 
     /// Tries to take the table locks of a query or DML statement. Returns `false` if it had to wait or if `catalog` is
     /// out of date. The caller must then resolve the tables again and retry.
     pub async fn try_enter(&mut self, tables: &[(u32, Mode)], catalog: &CatalogSnapshot, sql: &str) -> SqlResult<bool> {
-        match self.enter_fence(tables, catalog, self.is_past())? {
+        match self.transaction.enter_fence(tables, catalog, self.transaction.is_past(), &self.catalog)? {
             FenceOutcome::Yes => return Ok(true),
             FenceOutcome::Blocked(table, mode) => {
-                let ask = self.ask(sql);
+                let ask = self.settings.lock_request(sql);
                 Box::pin(self.wait_for_table((table, mode), &ask)).await?;
             }
             FenceOutcome::Stale => {}
         }
         self.rebase();
         Ok(false)
-    }
-
-    /// Tries to take the table locks of a query or DML statement without waiting. `snapshot` is the catalog that the
-    /// statement was planned against.
-    pub(crate) fn enter_fence(
-        &self,
-        tables: &[(u32, Mode)],
-        snapshot: &CatalogSnapshot,
-        past: bool,
-    ) -> SqlResult<FenceOutcome> {
-        let planned = match &self.transaction.state {
-            State::Open(open) => open.pending.as_ref().map_or(snapshot.version, |pending| pending.base_version),
-            _ => snapshot.version,
-        };
-        let entered = self.transaction.fence.enter(tables, past, planned, || self.catalog.current_version());
-        self.transaction.fence.check().map(|()| entered)
-    }
-
-    /// Checks that the rows read so far are safe to send to the client: their tables' definitions have not changed, and
-    /// this gateway's lease on the catalog has not expired.
-    pub(crate) fn checked(&self) -> SqlResult<()> {
-        self.transaction.fence.check()?;
-        self.catalog.check()
     }
 
     /// Runs an autocommit SELECT of one row by primary key. It reads the row's newest version, and so needs no
@@ -495,13 +477,13 @@ impl Session {
             return Ok(None);
         }
         let now_us = self.open(false)?.now_us;
-        let shape = self.shape(plan);
+        let shape = self.settings.row_shape(plan);
         let env = syntax::scalar::Env { row: &[], params, now_us, settings: &shape.settings };
         let Some(keys) = keyrun::single_key(read, &env)? else { return Ok(None) };
         let mut rows = keyrun::Rows::default();
         for key in &keys {
             let client = self.gateway.client();
-            if self.isolation()? == Isolation::Serializable {
+            if self.transaction.isolation(&self.settings)? == Isolation::Serializable {
                 client.track_latest_read(key);
             }
             let value = guarded(self, std::pin::pin!(async { Ok(client.get_latest(key).await?) })).await?;
@@ -509,16 +491,11 @@ impl Session {
                 keyrun::project(read, [(key, &value)], &env, &mut rows)?;
             }
         }
-        self.checked()?;
+        self.transaction.check_schema_current(&self.catalog)?;
         self.gateway.counters().add(Counter::Scans, key_plan.scanned(), 1);
         self.end(true);
         self.transaction.tables.end(None);
         Ok(Some(few(shape, rows, Tag::Select)))
-    }
-
-    pub(crate) fn shape(&self, plan: &StatementPlan) -> Arc<RowShape> {
-        let types = plan.fields.iter().flat_map(|fields| fields.iter()).map(|field| field.column_type).collect();
-        Arc::new(RowShape { types, settings: self.settings.format.clone() })
     }
 
     pub(crate) fn run_plan<'a>(
@@ -547,7 +524,7 @@ impl Session {
                 sequences: &backend.sequences,
                 plant: gateway.plant(),
             };
-            let shape = self.shape(statement);
+            let shape = self.settings.row_shape(statement);
             let running = match &statement.kind {
                 PlanKind::Key(key_plan) if key_plan.writes() => {
                     let rows = guarded(self, std::pin::pin!(keyrun::write(key_plan, &work))).await;
@@ -639,7 +616,7 @@ impl Session {
                 Source::CopyIn => return Err(SqlError::internal("COPY's rows have not ended")),
                 Source::Range(range) => {
                     let rows = guarded(self, range.next()).await?;
-                    self.checked()?;
+                    self.transaction.check_schema_current(&self.catalog)?;
                     let shape = Arc::clone(&running.shape);
                     running.take(rows.map(|page| match page {
                         keyrun::RangePage::Stored(rows) => RowBatch::from_stored(shape, rows),
@@ -648,12 +625,12 @@ impl Session {
                 }
                 Source::Index(index) => {
                     let rows = guarded(self, index.next()).await?;
-                    self.checked()?;
+                    self.transaction.check_schema_current(&self.catalog)?;
                     let shape = Arc::clone(&running.shape);
                     running.take(rows.map(|rows| RowBatch::from_datums(shape, rows.count, rows.datums)));
                 }
                 Source::CopyOut(copy) => {
-                    let step = self.next_copied(copy).await?;
+                    let step = copy.next_step(self).await?;
                     if step.is_none() {
                         running.tag = Tag::Fixed(format!("COPY {}", copy.count()));
                         running.source = Source::Nothing;

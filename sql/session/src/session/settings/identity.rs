@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 
+use catalog::CatalogSnapshot;
 use catalog::{
     access::denied,
     error::{Severity, SqlError, SqlResult, SqlState},
@@ -16,14 +17,36 @@ use catalog::{
 use gateway::config::{ClientAccess, Startup};
 use pg::settings::Assignment;
 
+use super::Settings;
 use super::{
     Identity, ROLE, SEARCH_PATH, SEED, SESSION_AUTHORIZATION, TEXT_SEARCH, default_of_ignored, identity_setting,
     ignored_settings::switch, needs_superuser, start_options, values::seed,
 };
 use crate::session::Session;
+use crate::session::transaction::Transaction;
 
 /// The `pg_proc.oid` of `setseed`.
 const SETSEED: u32 = 1599;
+
+impl Transaction {
+    /// Seeds `random`. Fails with 22023 unless `seed` is from -1 to 1.
+    pub(crate) fn set_seed(&mut self, seed: f64) -> SqlResult<()> {
+        pg::AnalyzerCatalog::new().inquire(SETSEED, &[pg::Value::Float8(seed)], &[])?;
+        self.routines.is_seeded = true;
+        self.note_lasting_effect();
+        Ok(())
+    }
+}
+
+impl Settings {
+    /// Fails with 42501 within a security-restricted operation. `action` completes "cannot …".
+    pub(crate) fn check_unrestricted(&self, action: &str) -> SqlResult<()> {
+        match self.is_restricted() {
+            true => Err(denied(format!("cannot {action} within security-restricted operation"))),
+            false => Ok(()),
+        }
+    }
+}
 
 impl Session {
     /// Initialises a new session's settings: the defaults of its database and role, then those of the startup packet.
@@ -37,7 +60,7 @@ impl Session {
         for default in roles.defaults_of(self.backend.role, self.backend.database.id) {
             // No privilege check: it was done when ALTER ROLE or ALTER DATABASE stored this default.
             if let Err(error) = self.apply_setting(&default.name, Some(&default.value), false) {
-                self.notices.push(error.with_severity(Severity::Warning));
+                self.outbox.add_notice(error.with_severity(Severity::Warning));
                 continue;
             }
             let source = match (default.database, default.role) {
@@ -56,7 +79,8 @@ impl Session {
         let locale = self.snapshot().database_locale(self.backend.database.id);
         self.settings.set_locale(locale);
         self.settings.begin(sources);
-        self.changes = self.settings.reported();
+        self.outbox.truncate_parameter_changes(0);
+        self.outbox.add_parameter_changes(self.settings.reported());
         Ok(())
     }
 
@@ -65,10 +89,13 @@ impl Session {
     pub(crate) fn assign(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
         self.check_setting(name, self.settings.actor().user)?;
         let is_configuration = name.eq_ignore_ascii_case(TEXT_SEARCH);
-        let configuration = value.filter(|_| is_configuration).map(|value| self.configuration(value)).transpose()?;
+        let configuration = value
+            .filter(|_| is_configuration)
+            .map(|value| text_search_configuration(&self.snapshot(), value))
+            .transpose()?;
         self.apply_setting(name, configuration.as_deref().or(value), local)?;
         if let Some(value) = value.filter(|_| name.eq_ignore_ascii_case(SEED)) {
-            self.set_seed(seed(value)?)?;
+            self.transaction.set_seed(seed(value)?)?;
         }
         if !local {
             self.settings.keep_after_frames(name);
@@ -77,51 +104,21 @@ impl Session {
         Ok(())
     }
 
-    /// Seeds `random`. Fails with 22023 unless `seed` is from -1 to 1.
-    pub(crate) fn set_seed(&mut self, seed: f64) -> SqlResult<()> {
-        pg::AnalyzerCatalog::new().inquire(SETSEED, &[pg::Value::Float8(seed)], &[])?;
-        self.transaction.routines.is_seeded = true;
-        self.note_lasting_effect();
-        Ok(())
-    }
-
-    /// Returns the qualified name of a text search configuration. Fails with 22023 if it does not exist.
-    pub(in crate::session) fn configuration(&self, name: &str) -> SqlResult<String> {
-        if let Some(built_in) = pg::languages::named(name) {
-            return Ok(built_in.to_owned());
-        }
-        let (catalog, parts) = (self.snapshot(), catalog::oids::split_name(name));
-        let inside = |schema: &str, name: &str| {
-            let mut all = catalog.of_kind(pg::ObjectKind::TextSearchConfiguration);
-            let found = all.find(|known| known.schema == schema && known.name == name)?;
-            Some(format!("{}.{}", pg::quoted(&found.schema), pg::quoted(&found.name)))
-        };
-        let found = match &parts[..] {
-            [schema, name] => inside(schema, name),
-            [name] => catalog.searched().schemas().find_map(|schema| inside(schema, name)),
-            _ => None,
-        };
-        found.ok_or_else(|| {
-            let message = format!("invalid value for parameter \"default_text_search_config\": \"{name}\"");
-            SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
-        })
-    }
-
     /// Sends a notice if the setting has no effect and `value` is not its default; once for each setting and session.
     pub(crate) fn note_ignored_setting(&mut self, name: &str, value: &str) {
         let Some(default) = default_of_ignored(name) else { return };
         let is_default = value == default || switch(value).is_some_and(|on| switch(default) == Some(on));
         if !is_default && self.backend.noted_settings.lock().insert(name.to_lowercase()) {
             let message = format!("parameter \"{}\" has no effect in FlareDB", name.to_lowercase());
-            self.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
-            self.note_lasting_effect();
+            self.outbox.add_notice(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
+            self.transaction.note_lasting_effect();
         }
     }
 
     /// Changes a setting without a check of the user's privilege.
     pub fn apply_setting(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
         let of_identity = identity_setting(name);
-        self.before_setting();
+        self.transaction.before_setting(&self.settings);
         let changes = match (of_identity, value) {
             (Some(setting), _) => {
                 let identity = self.new_identity(setting, value)?;
@@ -130,12 +127,12 @@ impl Session {
             (None, Some(value)) => Vec::from_iter(self.settings.set(name, value)?),
             (None, None) => Vec::from_iter(self.settings.reset(name)?),
         };
-        self.changes.extend(changes);
+        self.outbox.add_parameter_changes(changes);
         if of_identity.is_some() || name.eq_ignore_ascii_case(SEARCH_PATH) {
             self.schema_changes += 1;
         }
         if !local {
-            self.after_setting(name);
+            self.transaction.after_setting(name, &self.settings);
         }
         Ok(())
     }
@@ -195,25 +192,25 @@ impl Session {
     pub(crate) fn admits_local(&mut self, single: bool) -> SqlResult<bool> {
         if single {
             let message = "SET LOCAL can only be used in transaction blocks";
-            self.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+            self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
             return Ok(false);
         }
         self.open(false).map(|_| true)
     }
 
     /// Applies a function's SET clauses (`name=value`) and its SECURITY DEFINER user, if any. Returns the depth to pass
-    /// to [`Session::leave_frames`], which undoes them.
+    /// to [`Settings::leave_frames`], which undoes them.
     pub(crate) fn enter_frame(&mut self, settings: &[String], user: Option<u32>) -> SqlResult<usize> {
         // Let the transaction save its settings for rollback now. If a SET inside the function triggered that later,
         // the saved copy would include the function's temporary values.
-        self.before_setting();
+        self.transaction.before_setting(&self.settings);
         let (depth, catalog) = (self.settings.frames(), self.snapshot());
         let (mut values, mut identities) = (Vec::new(), Vec::new());
         for (name, value) in settings.iter().filter_map(|setting| setting.split_once('=')) {
             self.check_setting(name, user.unwrap_or(catalog.user()))?;
             match identity_setting(name) {
                 Some(setting) => identities.push((setting, value)),
-                None if name == TEXT_SEARCH => values.push((name, self.configuration(value)?)),
+                None if name == TEXT_SEARCH => values.push((name, text_search_configuration(&self.snapshot(), value)?)),
                 None => values.push((name, value.to_owned())),
             }
         }
@@ -225,7 +222,7 @@ impl Session {
                 Ok(())
             })
         });
-        entered.inspect_err(|_| self.leave_frames(depth)).map(|()| depth)
+        entered.inspect_err(|_| self.settings.leave_frames(depth)).map(|()| depth)
     }
 
     /// Validates the SET clauses in `sql`, which creates or alters a function or a procedure. A role or a text search
@@ -237,7 +234,9 @@ impl Session {
             self.check_setting(&name, self.settings.actor().user)?;
             let (kind, found) = match identity_setting(&name) {
                 Some(setting) => ("role", self.new_identity(setting, Some(&value)).map(drop)),
-                None if name == TEXT_SEARCH => ("text search configuration", self.configuration(&value).map(drop)),
+                None if name == TEXT_SEARCH => {
+                    ("text search configuration", text_search_configuration(&self.snapshot(), &value).map(drop))
+                }
                 None => {
                     self.settings.clone().set(&name, &value)?;
                     continue;
@@ -245,7 +244,7 @@ impl Session {
             };
             if found.as_ref().is_err_and(|error| error.sqlstate == SqlState::INVALID_PARAMETER_VALUE) {
                 let message = format!("{kind} \"{value}\" does not exist");
-                self.notices.push(SqlError::notice(Severity::Notice, SqlState::UNDEFINED_OBJECT, message));
+                self.outbox.add_notice(SqlError::notice(Severity::Notice, SqlState::UNDEFINED_OBJECT, message));
             }
             if is_strict {
                 found?;
@@ -255,38 +254,45 @@ impl Session {
     }
 
     /// Begins a security-restricted operation, in which the code of a table's owner runs as that owner whoever has
-    /// asked for it. Returns the depth to pass to [`Session::leave_frames`].
+    /// asked for it. Returns the depth to pass to [`Settings::leave_frames`].
     pub(crate) fn enter_restricted(&mut self, owner: u32) -> SqlResult<usize> {
         self.enter_frame(&[], Some(owner)).inspect(|_| self.settings.restrict())
     }
+}
 
-    /// Fails with 42501 within a security-restricted operation. `action` completes "cannot …".
-    pub(crate) fn check_unrestricted(&self, action: &str) -> SqlResult<()> {
-        match self.settings.is_restricted() {
-            true => Err(denied(format!("cannot {action} within security-restricted operation"))),
-            false => Ok(()),
-        }
+/// Returns the qualified name of a text search configuration. Fails with 22023 if it does not exist.
+pub(in crate::session) fn text_search_configuration(catalog: &CatalogSnapshot, name: &str) -> SqlResult<String> {
+    if let Some(built_in) = pg::languages::named(name) {
+        return Ok(built_in.to_owned());
     }
+    let parts = catalog::oids::split_name(name);
+    let inside = |schema: &str, name: &str| {
+        let mut all = catalog.of_kind(pg::ObjectKind::TextSearchConfiguration);
+        let found = all.find(|known| known.schema == schema && known.name == name)?;
+        Some(format!("{}.{}", pg::quoted(&found.schema), pg::quoted(&found.name)))
+    };
+    let found = match &parts[..] {
+        [schema, name] => inside(schema, name),
+        [name] => catalog.searched().schemas().find_map(|schema| inside(schema, name)),
+        _ => None,
+    };
+    found.ok_or_else(|| {
+        let message = format!("invalid value for parameter \"default_text_search_config\": \"{name}\"");
+        SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
+    })
+}
 
-    /// Undoes the SET clauses and SECURITY DEFINER users of the functions that were entered since `enter_frame`
-    /// returned `depth`.
-    pub(crate) fn leave_frames(&mut self, depth: usize) {
-        self.settings.leave_frames(depth);
-    }
-
-    /// Fails with 42501 unless the user may cancel or terminate the sessions of the role `target`.
-    pub(crate) fn check_signal(&self, target: &str, terminate: bool) -> SqlResult<()> {
-        let catalog = self.snapshot();
-        let (verb, what, done) =
-            if terminate { ("terminate", "process", "terminated") } else { ("cancel", "query", "canceled") };
-        let may = |role: u32| catalog.acts_as(catalog.user(), role);
-        match catalog.roles().named(target) {
-            _ if catalog.is_superuser() => Ok(()),
-            Some(role) if !role.superuser && (may(role.oid) || may(catalog::role::SIGNAL_BACKEND)) => Ok(()),
-            Some(role) if !role.superuser => Err(denied(format!(
-                "must be a member of the role whose {what} is being {done} or member of pg_signal_backend"
-            ))),
-            _ => Err(denied(format!("must be a superuser to {verb} superuser {what}"))),
-        }
+/// Fails with 42501 unless the user may cancel or terminate the sessions of the role `target`.
+pub(crate) fn check_signal(catalog: &CatalogSnapshot, target: &str, terminate: bool) -> SqlResult<()> {
+    let (verb, what, done) =
+        if terminate { ("terminate", "process", "terminated") } else { ("cancel", "query", "canceled") };
+    let may = |role: u32| catalog.acts_as(catalog.user(), role);
+    match catalog.roles().named(target) {
+        _ if catalog.is_superuser() => Ok(()),
+        Some(role) if !role.superuser && (may(role.oid) || may(catalog::role::SIGNAL_BACKEND)) => Ok(()),
+        Some(role) if !role.superuser => Err(denied(format!(
+            "must be a member of the role whose {what} is being {done} or member of pg_signal_backend"
+        ))),
+        _ => Err(denied(format!("must be a superuser to {verb} superuser {what}"))),
     }
 }

@@ -2,8 +2,9 @@
 //! without I/O.
 
 pub(super) mod connection_settings;
+mod derived;
 pub(super) mod descriptions;
-mod identity;
+pub(super) mod identity;
 mod ignored_settings;
 pub(super) mod log_settings;
 pub(super) mod search_path;

@@ -63,7 +63,7 @@ impl Session {
         let has_temporary = creating || self.has_temporary || begins_with_temporary;
         let temporary = if has_temporary { self.temporary_schema().into() } else { "".into() };
         let (database, builtins_at) = (self.backend.database.id, builtins_at.unwrap_or(0));
-        let snapshot_partitions = self.older_catalog(catalog).map_or_else(Vec::new, |older| {
+        let snapshot_partitions = self.transaction.older_catalog(catalog).map_or_else(Vec::new, |older| {
             let pending = catalog.tables().filter_map(|table| table.family.detach_pending);
             pending.filter(|id| !older.is_detach_pending(*id)).collect()
         });
@@ -78,11 +78,6 @@ impl Session {
             actor,
             snapshot_partitions,
         }
-    }
-
-    /// Returns the catalog as of the transaction's snapshot, if that is an older version than `catalog`.
-    fn older_catalog(&self, catalog: &CatalogSnapshot) -> Option<&CatalogSnapshot> {
-        self.transaction.snapshot_catalog.as_deref().filter(|older| older.version < catalog.version)
     }
 
     /// Returns the session's format settings with its effective search path, and with `now_us` as the current time.
@@ -121,7 +116,7 @@ impl Session {
     }
 
     pub(crate) fn seen(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
-        let older = self.older_catalog(&catalog).map(|older| older.version);
+        let older = self.transaction.older_catalog(&catalog).map(|older| older.version);
         let (path, session) = (self.settings.path(), (self.settings.actor(), self.has_temporary, older));
         let mut view = self.view.0.lock();
         view.retain(|known| Arc::ptr_eq(&known.catalog, &catalog));

@@ -20,7 +20,7 @@ impl Session {
         let open = self.open(false)?;
         let (read_only, is_current) = (open.read_only, open.past.is_none() && !open.near);
         self.backend.sequences.set_read_only(read_only);
-        self.backend.sequences.set_lock_timeout(self.lock_timeout());
+        self.backend.sequences.set_lock_timeout(self.settings.typed.lock_timeout);
         read_only.then(|| forbidden(is_current)).flatten().map_or(Ok(()), |command| Err(SqlError::read_only(command)))
     }
 

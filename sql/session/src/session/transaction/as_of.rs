@@ -21,6 +21,7 @@ use syntax::{AsOfTime, NEARBY};
 use table::write::Isolation;
 
 use super::State;
+use super::Transaction;
 use crate::{
     plan::StatementPlan,
     session::{Session, protocol::portal::RunningStatement, query::run::guarded},
@@ -29,6 +30,34 @@ use crate::{
 /// A follower read picks its snapshot [`NEARBY`] before a cached PD timestamp. This is the maximum age of that cached
 /// timestamp, and so adds to the read's staleness.
 const RECENT: Duration = Duration::from_secs(1);
+
+impl Transaction {
+    fn past_catalog(&self) -> Option<&Arc<CatalogSnapshot>> {
+        match &self.state {
+            State::Open(open) => open.past.as_ref(),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the open transaction reads AS OF SYSTEM TIME.
+    pub(crate) fn is_past(&self) -> bool {
+        self.past_catalog().is_some()
+    }
+
+    /// Fails with 55000 if one of the tables was created or changed after the time of AS OF SYSTEM TIME.
+    pub(crate) fn check_unchanged_since_past(&self, tables: &[(u32, Mode)], now: &CatalogSnapshot) -> SqlResult<()> {
+        let Some(past) = self.past_catalog() else { return Ok(()) };
+        for table in tables.iter().filter_map(|(id, _)| now.by_id(*id)) {
+            if past.by_id(table.id).is_none_or(|then| then.version != table.version) {
+                let message =
+                    format!("table \"{}\" was made or changed after the time of AS OF SYSTEM TIME", table.name);
+                return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                    .with_detail("Old rows are read only if the table has had the same form since."));
+            }
+        }
+        Ok(())
+    }
+}
 
 impl Session {
     /// Begins the transaction at a stale snapshot that the nearest replicas can serve, if the statement allows that.
@@ -64,7 +93,7 @@ impl Session {
         let begins = matches!(self.transaction.state, State::Idle);
         let running = self.command(statement, single).await?;
         // Outside of a transaction block, SET TRANSACTION only raises a warning.
-        if self.in_block() {
+        if self.transaction.in_block() {
             let done = self.enter_past(moment, None).await;
             if done.is_err() && begins {
                 self.rollback();
@@ -77,7 +106,7 @@ impl Session {
     /// Begins the read-only transaction of a statement with its own AS OF SYSTEM TIME clause. Fails with 0A000 in a
     /// transaction block.
     pub(crate) async fn look_back(&mut self, moment: &AsOfTime, plan: &StatementPlan) -> SqlResult<()> {
-        if self.in_block() {
+        if self.transaction.in_block() {
             let message = "AS OF SYSTEM TIME of a statement in a transaction block";
             return Err(SqlError::unsupported(message).with_hint("Say it with BEGIN, for the whole transaction."));
         }
@@ -112,32 +141,6 @@ impl Session {
         let open = self.open(false)?;
         (open.txn, open.near, open.past) = (Some(txn), true, past);
         (open.read_only, open.isolation) = (true, Isolation::RepeatableRead);
-        Ok(())
-    }
-
-    fn past(&self) -> Option<&Arc<CatalogSnapshot>> {
-        match &self.transaction.state {
-            State::Open(open) => open.past.as_ref(),
-            _ => None,
-        }
-    }
-
-    /// Returns whether the open transaction reads AS OF SYSTEM TIME.
-    pub(crate) fn is_past(&self) -> bool {
-        self.past().is_some()
-    }
-
-    /// Fails with 55000 if one of the tables was created or changed after the time of AS OF SYSTEM TIME.
-    pub(crate) fn unchanged_since(&self, tables: &[(u32, Mode)], now: &CatalogSnapshot) -> SqlResult<()> {
-        let Some(past) = self.past() else { return Ok(()) };
-        for table in tables.iter().filter_map(|(id, _)| now.by_id(*id)) {
-            if past.by_id(table.id).is_none_or(|then| then.version != table.version) {
-                let message =
-                    format!("table \"{}\" was made or changed after the time of AS OF SYSTEM TIME", table.name);
-                return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                    .with_detail("Old rows are read only if the table has had the same form since."));
-            }
-        }
         Ok(())
     }
 }

@@ -53,7 +53,7 @@ impl Session {
         };
         if single {
             let message = "SET CONSTRAINTS can only be used in transaction blocks";
-            self.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+            self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
             return Ok(RunningStatement::done("SET CONSTRAINTS"));
         }
         {

@@ -8,13 +8,15 @@ mod recording;
 pub(super) mod retry;
 mod savepoint;
 pub(super) mod serializable;
-mod snapshots;
-mod table_locks;
+pub(super) mod snapshots;
+pub(super) mod table_locks;
 mod tables_in_use;
 mod triggers;
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
+use catalog::LeasedCatalog;
+use catalog::table_locks::SessionId;
 use catalog::{
     CatalogSnapshot, SchemaFence,
     error::{Severity, SqlError, SqlResult, SqlState},
@@ -30,10 +32,12 @@ use futures::{
     FutureExt,
     future::{BoxFuture, select},
 };
+use gateway::{Gateway, backend::Backend};
 use gateway::{notify, sequence::LockOwner, table_locks::TableLocks};
 use kv::{CommitOptions, CommitTsFloor, DetachedRows, LockRelease, Txn};
 use parking_lot::Mutex;
 use proto::Timestamp;
+use syntax::split;
 use table::{
     constraint::{DeferredEvents, DeferredSavepoint},
     counters::Counter,
@@ -45,7 +49,10 @@ use table::{
     },
 };
 
+use super::protocol::outbox::Outbox;
 use super::{Session, TransactionStatus, settings::Values};
+use super::{functions::cumulative_statistics::CumulativeStatistics, settings::Settings};
+use crate::session::functions::xid;
 
 /// How long to wait for an aborted transaction's locks to be released before sending its error to the client. The wait
 /// is limited because a store may be unreachable.
@@ -90,6 +97,21 @@ impl OpenTransaction {
     /// or if the snapshot is not taken yet.
     pub(super) fn fixed_snapshot(&self) -> Option<Timestamp> {
         self.txn.as_ref().filter(|_| self.isolation.keeps_snapshot() && !self.unread)?.read_ts_taken()
+    }
+
+    /// Fails with 25001 for a change of the isolation level after the first query.
+    pub(crate) fn set_isolation(&mut self, isolation: Isolation) -> SqlResult<()> {
+        if self.txn.is_some() && self.isolation != isolation {
+            if !self.unread {
+                let message = "SET TRANSACTION ISOLATION LEVEL must be called before any query";
+                return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+            }
+            if [self.isolation, isolation].contains(&Isolation::Serializable) {
+                return Err(SqlError::unsupported("changing to or from SERIALIZABLE after LOCK TABLE"));
+            }
+        }
+        self.isolation = isolation;
+        Ok(())
     }
 }
 
@@ -213,6 +235,31 @@ pub(super) fn failed() -> SqlError {
 }
 
 impl Transaction {
+    /// Creates the idle state of a new session.
+    pub(super) fn new(gateway: &Gateway, catalog: &Arc<LeasedCatalog>, backend: &Arc<Backend>) -> Self {
+        let me = SessionId { gateway: gateway.id(), pid: backend.pid };
+        let tables = TableLocks::new(gateway.config().clone(), Arc::clone(catalog), me);
+        let database = oids::database(backend.database.id);
+        let counters = table::counters::SessionCounters::new(Arc::clone(gateway.counters()), database);
+        Transaction {
+            state: State::Idle,
+            fence: catalog.fence(backend.pid),
+            tables,
+            message_us: None,
+            routines: Default::default(),
+            active_queries: Vec::new(),
+            fills: Default::default(),
+            has_lasting_effect: false,
+            is_speculative: false,
+            nextval_calls: 0,
+            snapshot_catalog: None,
+            old_snapshots: Default::default(),
+            round_trips: None,
+            cumulative: CumulativeStatistics::new(counters, gateway.spill_space(backend)),
+            lock_release: None,
+        }
+    }
+
     pub(super) fn status(&self) -> TransactionStatus {
         match &self.state {
             State::Open(open) if open.explicit => TransactionStatus::InTransaction,
@@ -248,6 +295,86 @@ impl Transaction {
             State::Failed { .. } => Err(failed()),
             _ => Ok(()),
         }
+    }
+
+    /// Returns whether the session is in an explicit transaction block.
+    pub(crate) fn in_block(&self) -> bool {
+        match &self.state {
+            State::Idle => false,
+            State::Open(open) => open.explicit,
+            State::Failed { explicit, .. } => *explicit,
+        }
+    }
+
+    /// Returns whether a function, a procedure or DO has issued the current statement.
+    pub(crate) fn is_in_function(&self) -> bool {
+        !self.active_queries.is_empty()
+    }
+
+    /// Returns the catalog as of the transaction's snapshot, if that is an older version than `catalog`.
+    pub(crate) fn older_catalog(&self, catalog: &CatalogSnapshot) -> Option<&CatalogSnapshot> {
+        self.snapshot_catalog.as_deref().filter(|older| older.version < catalog.version)
+    }
+
+    /// Saves the settings before the transaction first changes one, so that ROLLBACK, or the end of a SET LOCAL, can
+    /// restore them.
+    pub(super) fn before_setting(&mut self, settings: &Settings) {
+        if let State::Open(open) = &mut self.state
+            && open.settings.is_none()
+        {
+            let values = settings.values();
+            open.settings = Some(ChangedSettings { rolled_back: values.clone(), committed: values });
+        }
+    }
+
+    /// Records a non-LOCAL change of a setting, so that it survives the commit.
+    pub(super) fn after_setting(&mut self, name: &str, settings: &Settings) {
+        if let State::Open(open) = &mut self.state
+            && let Some(changed) = &mut open.settings
+        {
+            changed.committed.take_over(name, settings);
+        }
+    }
+
+    /// Returns the isolation level of the open transaction, or else of the next one.
+    pub(crate) fn isolation(&self, settings: &Settings) -> SqlResult<Isolation> {
+        match &self.state {
+            State::Open(open) => Ok(open.isolation),
+            _ => Ok(settings.typed.default_isolation),
+        }
+    }
+
+    /// Completes when the row, advisory and table locks of an aborted transaction or subtransaction are free.
+    pub(super) async fn locks_released(&mut self, backend: &Backend) {
+        if let Some(release) = self.lock_release.take() {
+            release.await;
+        }
+        backend.advisory.freed().await;
+        self.tables.left().await;
+    }
+
+    /// Releases the locks taken since the last savepoint. Called on an error, which aborts the innermost subtransaction
+    /// even before the client sends ROLLBACK TO.
+    fn unlock_since_savepoint(&mut self, open: &mut OpenTransaction, gateway: &Gateway, backend: &Backend) {
+        let (Some(txn), Some(savepoint)) = (open.txn.clone(), open.savepoints.last_mut()) else { return };
+        let (rows, (used, locked)) = (savepoint.rows, savepoint.tables);
+        let unlocking = async move { txn.restore_locks(rows).await }.boxed().shared();
+        savepoint.unlocking = Some(unlocking.clone());
+        self.lock_release = Some(unlocking.clone());
+        gateway.config().spawn.spawn(unlocking.boxed());
+        backend.advisory.end_since(savepoint.advisory);
+        self.fence.end_since(used);
+        self.tables.end_since(locked);
+    }
+
+    /// Fails with 25001 in a transaction block and in a function. `command` names the statement for the message.
+    pub(crate) fn check_top_level(&self, command: &str, backend: &Backend) -> SqlResult<()> {
+        let place = match (self.in_block() || in_implicit_block(backend), self.is_in_function()) {
+            (true, _) => "run inside a transaction block",
+            (false, true) => "be executed from a function",
+            (false, false) => return Ok(()),
+        };
+        Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, format!("{command} cannot {place}")))
     }
 }
 
@@ -309,7 +436,7 @@ impl Session {
         }
         let known = self.open(false)?.txn.is_some();
         let begun = self.begun().await?;
-        self.update_recorder(&begun);
+        self.transaction.update_recorder(&begun, &self.catalog, &self.backend);
         let open = self.open(false)?;
         let unread = std::mem::take(&mut open.unread);
         Ok(match open.isolation {
@@ -369,7 +496,7 @@ impl Session {
     /// also returns a separate KV transaction in which the statement writes to those tables.
     pub async fn reader(&mut self) -> SqlResult<(Reader, Option<Txn>)> {
         let mut reader = Reader::new(self.txn().await?, Arc::clone(&self.transaction.cumulative.counters));
-        self.add_old_snapshots(&mut reader);
+        self.transaction.add_old_snapshots(&mut reader);
         if let Some(trips) = &self.transaction.round_trips {
             reader = reader.counting(trips);
         }
@@ -510,7 +637,9 @@ impl Session {
             Ok(version) => {
                 self.end(true);
                 let is_published = match (version, pending) {
-                    (Some(version), Some(pending)) => Box::pin(self.published(version, pending)).await,
+                    (Some(version), Some(pending)) => {
+                        Box::pin(publish_schema_change(&self.gateway, &mut self.outbox, version, pending)).await
+                    }
                     (None, Some(pending)) => {
                         self.gateway.collect(pending.discarded);
                         self.gateway.collect_indexes(pending.discarded_indexes);
@@ -563,7 +692,7 @@ impl Session {
         if let Some(recorder) = ChangeRecorder::of(txn) {
             recorder.finish(txn, &self.catalog.of(self.backend.database.id)).inspect_err(|_| txn.rollback())?;
         }
-        if self.isolation()? == Isolation::Serializable
+        if self.transaction.isolation(&self.settings)? == Isolation::Serializable
             && txn.write_count() > 0
             && (pending.is_some() || self.has_newer_table(txn))
         {
@@ -581,30 +710,6 @@ impl Session {
             Ok(_) => Ok(version),
             Err(error) => Err(self.explain(error)),
         }
-    }
-
-    /// Publishes a committed schema change to all gateways, and schedules the deletion of the data that it dropped.
-    /// Returns `false`, and warns the client, if some gateway has not acknowledged the new catalog.
-    async fn published(&mut self, version: Version, pending: PendingDdl) -> bool {
-        let published = self.gateway.publish(version).await;
-        match &published {
-            Ok(()) => {
-                let (copied, unread) = pending.changes.garbage.iter().partition(|id| pending.copied.contains(id));
-                self.gateway.collect_after_snapshots(copied);
-                self.gateway.collect([unread, pending.discarded].concat());
-                self.gateway.collect_indexes([pending.changes.dropped_indexes, pending.discarded_indexes].concat());
-                self.gateway.forget_garbage(pending.unpublished, pending.unpublished_indexes);
-            }
-            Err(error) => self.notices.push(
-                SqlError::notice(
-                    Severity::Warning,
-                    SqlState::WARNING,
-                    "the schema change is committed, but not every node has confirmed it yet",
-                )
-                .with_detail(error.message.clone()),
-            ),
-        }
-        published.is_ok()
     }
 
     /// Rolls back the open or failed transaction, if there is one.
@@ -634,7 +739,7 @@ impl Session {
         let explicit = open.explicit;
         match std::mem::replace(&mut self.transaction.state, State::Idle) {
             State::Open(mut open) if !open.savepoints.is_empty() => {
-                self.unlock_since_savepoint(&mut open);
+                self.transaction.unlock_since_savepoint(&mut open, &self.gateway, &self.backend);
                 self.transaction.state = State::Failed { explicit, kept: Some(open), modes };
                 return;
             }
@@ -650,30 +755,7 @@ impl Session {
     /// so that another session's NOWAIT or SKIP LOCKED does not run into them afterwards.
     pub async fn await_lock_release(&mut self) {
         let timeout = self.gateway.config().clock.sleep(RELEASE_PATIENCE);
-        select(pin!(self.locks_released()), timeout).await;
-    }
-
-    /// Completes when the row, advisory and table locks of an aborted transaction or subtransaction are free.
-    pub(super) async fn locks_released(&mut self) {
-        if let Some(release) = self.transaction.lock_release.take() {
-            release.await;
-        }
-        self.backend.advisory.freed().await;
-        self.transaction.tables.left().await;
-    }
-
-    /// Releases the locks taken since the last savepoint. Called on an error, which aborts the innermost subtransaction
-    /// even before the client sends ROLLBACK TO.
-    fn unlock_since_savepoint(&mut self, open: &mut OpenTransaction) {
-        let (Some(txn), Some(savepoint)) = (open.txn.clone(), open.savepoints.last_mut()) else { return };
-        let (rows, (used, locked)) = (savepoint.rows, savepoint.tables);
-        let unlocking = async move { txn.restore_locks(rows).await }.boxed().shared();
-        savepoint.unlocking = Some(unlocking.clone());
-        self.transaction.lock_release = Some(unlocking.clone());
-        self.gateway.config().spawn.spawn(unlocking.boxed());
-        self.backend.advisory.end_since(savepoint.advisory);
-        self.transaction.fence.end_since(used);
-        self.transaction.tables.end_since(locked);
+        select(pin!(self.transaction.locks_released(&self.backend)), timeout).await;
     }
 
     fn abandon(&mut self, pending: Option<PendingDdl>, queues: Option<DetachedRows>) {
@@ -702,41 +784,56 @@ impl Session {
         {
             let values = if committed { &settings.committed } else { &settings.rolled_back };
             let changes = self.settings.restore(values);
-            self.changes.extend(changes);
+            self.outbox.add_parameter_changes(changes);
         }
         (self.transaction.snapshot_catalog, self.transaction.message_us) = (None, None);
         self.transaction.old_snapshots.clear();
         self.transaction.cumulative.end_transaction(committed);
         self.backend.sequences.set_lock_owner(None);
         self.transaction.fence.end();
-        self.end_cursors(committed);
+        self.portals.end_transaction(committed);
         user_types::end_transaction();
         if let Some(xid) = self.backend.ends(committed) {
-            self.record_outcome(xid, committed);
+            xid::record_outcome(&self.gateway, xid, committed);
         }
         self.backend.cancel.memory().end_transaction();
         self.backend.advisory.ends();
         self.backend.advisory.end_since(0);
         self.backend.pending.lock().take();
     }
+}
 
-    /// Saves the settings before the transaction first changes one, so that ROLLBACK, or the end of a SET LOCAL, can
-    /// restore them.
-    pub(super) fn before_setting(&mut self) {
-        if let State::Open(open) = &mut self.transaction.state
-            && open.settings.is_none()
-        {
-            let values = self.settings.values();
-            open.settings = Some(ChangedSettings { rolled_back: values.clone(), committed: values });
-        }
-    }
+/// Returns whether the running statement is one of several in a Query message. Outside of an explicit transaction
+/// block, these form an implicit one (PostgreSQL manual, 55.2.2.1).
+pub(crate) fn in_implicit_block(backend: &Backend) -> bool {
+    split(&backend.current_query()).len() > 1
+}
 
-    /// Records a non-LOCAL change of a setting, so that it survives the commit.
-    pub(super) fn after_setting(&mut self, name: &str) {
-        if let State::Open(open) = &mut self.transaction.state
-            && let Some(settings) = &mut open.settings
-        {
-            settings.committed.take_over(name, &self.settings);
+/// Publishes a committed schema change to all gateways, and schedules the deletion of the data that it dropped.
+/// Returns `false`, and warns the client, if some gateway has not acknowledged the new catalog.
+async fn publish_schema_change(
+    gateway: &Arc<Gateway>,
+    outbox: &mut Outbox,
+    version: Version,
+    pending: PendingDdl,
+) -> bool {
+    let published = gateway.publish(version).await;
+    match &published {
+        Ok(()) => {
+            let (copied, unread) = pending.changes.garbage.iter().partition(|id| pending.copied.contains(id));
+            gateway.collect_after_snapshots(copied);
+            gateway.collect([unread, pending.discarded].concat());
+            gateway.collect_indexes([pending.changes.dropped_indexes, pending.discarded_indexes].concat());
+            gateway.forget_garbage(pending.unpublished, pending.unpublished_indexes);
         }
+        Err(error) => outbox.add_notice(
+            SqlError::notice(
+                Severity::Warning,
+                SqlState::WARNING,
+                "the schema change is committed, but not every node has confirmed it yet",
+            )
+            .with_detail(error.message.clone()),
+        ),
     }
+    published.is_ok()
 }

@@ -10,7 +10,27 @@ use table::{
     reader::Reader,
 };
 
+use super::Transaction;
 use crate::session::Session;
+
+impl Transaction {
+    /// Returns whether a lookup by key could miss a row that the transaction's snapshot must see. That can happen if
+    /// the table was rewritten after the snapshot. It can also happen if another transaction deleted the row, and this
+    /// one then reused its key ([`table::dead_rows`]).
+    pub(crate) fn may_have_dead_rows(&mut self, tables: &[Table], catalog: &CatalogSnapshot) -> bool {
+        let Some(open) = self.open() else { return false };
+        let Some((txn, read_ts)) = open.txn.as_ref().zip(open.fixed_snapshot()) else { return false };
+        tables.iter().any(|table| txn.has_reinserted() || catalog.is_replaced_since(table.id, read_ts))
+    }
+
+    /// Tells `reader` how to read the tables that were rewritten after the transaction's snapshot, from the
+    /// transaction's cache.
+    pub(crate) fn add_old_snapshots(&self, reader: &mut Reader) {
+        for (storage_id, snapshot) in &self.old_snapshots {
+            snapshot.iter().for_each(|snapshot| reader.add_old_snapshot(*storage_id, snapshot));
+        }
+    }
+}
 
 impl Session {
     /// Makes sure that `reader` can read these tables even if they were rewritten or truncated after its snapshot, or
@@ -20,8 +40,8 @@ impl Session {
             return Ok(());
         }
         let catalog = self.snapshot();
-        if self.is_past() {
-            return self.unchanged_since(tables, &catalog);
+        if self.transaction.is_past() {
+            return self.transaction.check_unchanged_since_past(tables, &catalog);
         }
         // A snapshot that is not taken yet will be newer than any rewrite of these tables, so nothing needs doing.
         let Some(read_ts) = reader.main().read_ts_taken() else { return Ok(()) };
@@ -41,26 +61,9 @@ impl Session {
                     let snapshot = self.guard().run(OldSnapshot::of(reader.main(), table).boxed()).await?;
                     self.transaction.old_snapshots.insert(table.storage_id, snapshot.map(Arc::new));
                 }
-                self.add_old_snapshots(reader);
+                self.transaction.add_old_snapshots(reader);
             }
         }
         Ok(())
-    }
-
-    /// Returns whether a lookup by key could miss a row that the transaction's snapshot must see. That can happen if
-    /// the table was rewritten after the snapshot. It can also happen if another transaction deleted the row, and this
-    /// one then reused its key ([`table::dead_rows`]).
-    pub(crate) fn may_have_dead_rows(&mut self, tables: &[Table], catalog: &CatalogSnapshot) -> bool {
-        let Some(open) = self.transaction.open() else { return false };
-        let Some((txn, read_ts)) = open.txn.as_ref().zip(open.fixed_snapshot()) else { return false };
-        tables.iter().any(|table| txn.has_reinserted() || catalog.is_replaced_since(table.id, read_ts))
-    }
-
-    /// Tells `reader` how to read the tables that were rewritten after the transaction's snapshot, from the
-    /// transaction's cache.
-    pub(crate) fn add_old_snapshots(&self, reader: &mut Reader) {
-        for (storage_id, snapshot) in &self.transaction.old_snapshots {
-            snapshot.iter().for_each(|snapshot| reader.add_old_snapshot(*storage_id, snapshot));
-        }
     }
 }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use catalog::LeasedCatalog;
 use catalog::{
     CatalogSnapshot, Table,
     error::{SqlError, SqlResult, SqlState},
@@ -11,11 +12,13 @@ use catalog::{
     types::Datum,
 };
 use ddl::table::truncate;
+use gateway::backend::Backend;
 use kv::{CommitOptions, ScanOptions, Txn};
 use pg::ddl::{RelationName, Truncate};
 use proto::{Timestamp, version::Feature};
 use table::write::recorder::{ChangeRecorder, LoadRecorder};
 
+use super::Transaction;
 use crate::session::Session;
 
 /// Maximum bytes of a logical message with its prefix. It must fit into one proposal, like a row.
@@ -37,13 +40,13 @@ async fn record_contents(txn: &Txn, table: &Table) -> SqlResult<()> {
     recorder.flush().await
 }
 
-impl Session {
+impl Transaction {
     /// Gives the recorder of the session's KV transaction `txn` the current catalog. First attaches a recorder if the
     /// database has a publication.
-    pub(crate) fn update_recorder(&mut self, txn: &Txn) {
-        let Some(open) = self.transaction.open() else { return };
-        let (database, pending) = (self.backend.database.id, open.pending.as_deref());
-        let committed = self.catalog.of(database);
+    pub(crate) fn update_recorder(&mut self, txn: &Txn, catalog: &LeasedCatalog, backend: &Backend) {
+        let Some(open) = self.open() else { return };
+        let (database, pending) = (backend.database.id, open.pending.as_deref());
+        let committed = catalog.of(database);
         let has_publication = |catalog: &CatalogSnapshot| catalog.publications().next().is_some();
         if has_publication(&committed) || pending.is_some_and(|pending| has_publication(&pending.catalog)) {
             ChangeRecorder::attach(txn, database);
@@ -53,14 +56,16 @@ impl Session {
             recorder.set_catalog(txn, (catalog, &committed), pending.map(|pending| &pending.changes));
         }
     }
+}
 
+impl Session {
     /// Returns the session's KV transaction with an up-to-date recorder, if the table with this id is published.
     async fn recording_txn(&mut self, table: u32) -> SqlResult<Option<Txn>> {
         if !self.snapshot().publishes(table) {
             return Ok(None);
         }
         let txn = self.begun().await?;
-        self.update_recorder(&txn);
+        self.transaction.update_recorder(&txn, &self.catalog, &self.backend);
         Ok(Some(txn))
     }
 

@@ -16,6 +16,7 @@ use gateway::sequence::CurrentValues;
 use sqlparser::ast::Statement;
 
 use super::RoutineState;
+use super::Transaction;
 use crate::{
     plan::PlanKind,
     session::{
@@ -92,6 +93,31 @@ pub(crate) struct Checkpoint {
     unnamed_cursors: u64,
 }
 
+impl Transaction {
+    /// Returns whether the transaction that has failed with `error` may run again without the client's knowledge.
+    pub(crate) fn may_retry(&self, error: &SqlError) -> bool {
+        error.is_retryable() && !self.has_lasting_effect
+    }
+
+    /// Records that the client's message has had an effect that [`Session::rewind`] cannot undo.
+    pub(crate) fn note_lasting_effect(&mut self) {
+        self.has_lasting_effect = true;
+    }
+
+    /// Returns whether a portal's expressions and those of its tables have no lasting effect. Triggers are left out.
+    pub(crate) fn is_repeatable(&self, portal: &Portal) -> bool {
+        let may_last =
+            |name: &str| name == "setval" || (pg::overrides::is_sessions(name) && !is_repeatable_function(name));
+        let may_have_effect = |query: &Arc<CachedQuery>| {
+            let mut tables = query.tables.iter().filter_map(|(id, _)| query.catalog().by_id(*id));
+            query.statement().calls_users()
+                || query.statement().functions().any(may_last)
+                || tables.any(|table| table.family.callable.has_session_expression())
+        };
+        !self.routines.is_seeded && !portal.plan.queries().iter().any(may_have_effect)
+    }
+}
+
 impl Session {
     /// Records the state to which [`Session::rewind`] returns. No response may be sent between the two calls.
     pub(crate) fn checkpoint(&self) -> Checkpoint {
@@ -100,8 +126,7 @@ impl Session {
             backend,
             settings,
             transaction,
-            notices,
-            changes,
+            outbox,
             // A change of these is a lasting effect, except for the cursors that a rollback closes.
             statements: _,
             portals: _,
@@ -126,17 +151,12 @@ impl Session {
             ddl_commands: _,
         } = &transaction.routines;
         Checkpoint {
-            notices: (notices.len(), backend.notice_count()),
-            changes: changes.len(),
+            notices: (outbox.notice_count(), backend.notice_count()),
+            changes: outbox.parameter_change_count(),
             settings: settings.values(),
             sequences: backend.sequences.current_values(),
             unnamed_cursors: *unnamed_cursors,
         }
-    }
-
-    /// Returns whether the transaction that has failed with `error` may run again without the client's knowledge.
-    pub(crate) fn may_retry(&self, error: &SqlError) -> bool {
-        error.is_retryable() && !self.transaction.has_lasting_effect
     }
 
     /// Rolls back a failed attempt, and removes its other traces from the session.
@@ -144,7 +164,7 @@ impl Session {
         let Checkpoint { notices: _, changes, settings, sequences, unnamed_cursors } = checkpoint;
         self.rollback();
         self.discard_notices(checkpoint);
-        self.changes.truncate(*changes);
+        self.outbox.truncate_parameter_changes(*changes);
         self.settings.remove_newer_than(settings);
         self.backend.sequences.restore(sequences);
         self.transaction.routines.unnamed_cursors = *unnamed_cursors;
@@ -152,32 +172,14 @@ impl Session {
 
     /// Drops the notices that were raised since `checkpoint`.
     pub(crate) fn discard_notices(&mut self, checkpoint: &Checkpoint) {
-        self.notices.truncate(checkpoint.notices.0);
+        self.outbox.truncate_notices(checkpoint.notices.0);
         self.backend.truncate_notices(checkpoint.notices.1);
-    }
-
-    /// Records that the client's message has had an effect that [`Session::rewind`] cannot undo.
-    pub(crate) fn note_lasting_effect(&mut self) {
-        self.transaction.has_lasting_effect = true;
     }
 
     /// Records that a function moves or closes the portal `name`. That lasts unless a rollback closes the portal.
     pub(crate) fn note_portal_use(&mut self, name: &str) {
         if self.portals.get(name).is_some_and(|portal| portal.hold == HoldState::Done || portal.cursor.is_none()) {
-            self.note_lasting_effect();
+            self.transaction.note_lasting_effect();
         }
-    }
-
-    /// Returns whether a portal's expressions and those of its tables have no lasting effect. Triggers are left out.
-    pub(crate) fn is_repeatable(&self, portal: &Portal) -> bool {
-        let may_last =
-            |name: &str| name == "setval" || (pg::overrides::is_sessions(name) && !is_repeatable_function(name));
-        let may_have_effect = |query: &Arc<CachedQuery>| {
-            let mut tables = query.tables.iter().filter_map(|(id, _)| query.catalog().by_id(*id));
-            query.statement().calls_users()
-                || query.statement().functions().any(may_last)
-                || tables.any(|table| table.family.callable.has_session_expression())
-        };
-        !self.transaction.routines.is_seeded && !portal.plan.queries().iter().any(may_have_effect)
     }
 }

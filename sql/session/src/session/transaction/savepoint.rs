@@ -12,6 +12,7 @@ use ddl::{
 };
 use table::write::recorder::ChangeRecorder;
 
+use super::Transaction;
 use super::{ChangedSettings, OpenTransaction, Savepoint, State};
 use crate::session::{Session, TransactionStatus, protocol::portal::RunningStatement, query::run::guarded};
 
@@ -27,9 +28,9 @@ fn position(open: &OpenTransaction, name: &str) -> SqlResult<usize> {
     open.savepoints.iter().rposition(|savepoint| savepoint.name == name).ok_or_else(|| unknown(name))
 }
 
-impl Session {
+impl Transaction {
     /// Fails with 25P01 outside of a transaction block.
-    fn in_block_for(&self, command: &str) -> SqlResult<()> {
+    fn check_in_block(&self, command: &str) -> SqlResult<()> {
         if self.in_block() {
             return Ok(());
         }
@@ -37,9 +38,20 @@ impl Session {
         Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message))
     }
 
+    /// Makes the rows that are written from now on get the `xmin` of the innermost subtransaction.
+    fn update_writer_id(&self) {
+        let State::Open(open) = &self.state else { return };
+        let Some(txn) = &open.txn else { return };
+        let id = open.savepoints.last().map_or(txn.start_ts().0, |savepoint| savepoint.writer_id);
+        txn.set_writer_id(id);
+        self.fills.tables().iter().for_each(|(_, filling)| filling.set_writer_id(id));
+    }
+}
+
+impl Session {
     /// Runs SAVEPOINT. Fails with 25P01 outside of a transaction block.
     pub(crate) async fn savepoint(&mut self, name: String) -> SqlResult<RunningStatement> {
-        self.in_block_for("SAVEPOINT")?;
+        self.transaction.check_in_block("SAVEPOINT")?;
         self.place_savepoint(name).await?;
         Ok(RunningStatement::done("SAVEPOINT"))
     }
@@ -79,22 +91,13 @@ impl Session {
             noted_catalog: ChangeRecorder::of(&txn).map(ChangeRecorder::noted_catalog).unwrap_or_default(),
         });
         self.transaction.cumulative.counters.begin_subtransaction(self.transaction.savepoint_count());
-        self.update_writer_id();
+        self.transaction.update_writer_id();
         Ok(())
-    }
-
-    /// Makes the rows that are written from now on get the `xmin` of the innermost subtransaction.
-    fn update_writer_id(&self) {
-        let State::Open(open) = &self.transaction.state else { return };
-        let Some(txn) = &open.txn else { return };
-        let id = open.savepoints.last().map_or(txn.start_ts().0, |savepoint| savepoint.writer_id);
-        txn.set_writer_id(id);
-        self.transaction.fills.tables().iter().for_each(|(_, filling)| filling.set_writer_id(id));
     }
 
     /// Runs RELEASE, which removes the savepoint and all later ones.
     pub(crate) fn release(&mut self, name: &str) -> SqlResult<RunningStatement> {
-        self.in_block_for("RELEASE SAVEPOINT")?;
+        self.transaction.check_in_block("RELEASE SAVEPOINT")?;
         self.forget_savepoint(name)?;
         Ok(RunningStatement::done("RELEASE"))
     }
@@ -107,16 +110,16 @@ impl Session {
         open.savepoints.truncate(at);
         open.large_objects.release(at);
         open.read_only = read_only;
-        self.portals.values_mut().for_each(|portal| portal.savepoints = portal.savepoints.min(at));
+        self.portals.release(at);
         self.backend.sequences.set_read_only(read_only);
         self.transaction.cumulative.counters.end_subtransactions(at, true);
-        self.update_writer_id();
+        self.transaction.update_writer_id();
         Ok(())
     }
 
     /// Runs ROLLBACK TO, which also recovers a failed transaction.
     pub(crate) async fn roll_back_to(&mut self, name: &str) -> SqlResult<RunningStatement> {
-        self.in_block_for("ROLLBACK TO SAVEPOINT")?;
+        self.transaction.check_in_block("ROLLBACK TO SAVEPOINT")?;
         self.return_to_savepoint(name).await?;
         Ok(RunningStatement::done("ROLLBACK"))
     }
@@ -142,9 +145,8 @@ impl Session {
         open.savepoints.truncate(at + 1);
         open.large_objects.roll_back_to(at);
         let moved = Vec::from_iter(restored.1.iter().map(|(from, _)| *from));
-        self.portals.retain(|_, portal| {
-            portal.savepoints <= at
-                && !pending.as_ref().is_some_and(|pending| portal.still_reads(&moved, &pending.catalog))
+        self.portals.roll_back_to(at, |portal| {
+            pending.as_ref().is_some_and(|pending| portal.still_reads(&moved, &pending.catalog))
         });
         open.read_only = open.savepoints[at].read_only;
         if let Some(txn) = &open.txn
@@ -169,7 +171,7 @@ impl Session {
         let unchanged = || ChangedSettings { rolled_back: values.clone(), committed: values.clone() };
         open.settings = open.settings.is_some().then(|| ended.unwrap_or_else(unchanged));
         let changes = self.settings.restore(&values);
-        self.changes.extend(changes);
+        self.outbox.add_parameter_changes(changes);
         if self.transaction.status() == TransactionStatus::Failed
             && let State::Failed { kept: Some(open), .. } = std::mem::replace(&mut self.transaction.state, State::Idle)
         {
@@ -207,9 +209,9 @@ impl Session {
             let schema = DdlSavepoint::now(&gateway, open.pending.as_ref(), None).await;
             open.savepoints[at].schema = schema?;
         }
-        self.update_writer_id();
+        self.transaction.update_writer_id();
         self.rebase();
-        txn.iter().for_each(|txn| self.update_recorder(txn));
+        txn.iter().for_each(|txn| self.transaction.update_recorder(txn, &self.catalog, &self.backend));
         catalog::user_types::learn(&self.snapshot());
         Ok(())
     }

@@ -8,6 +8,7 @@ use catalog::{
     store,
 };
 use futures::future::BoxFuture;
+use gateway::{Gateway, backend::Backend};
 use kv::Txn;
 use pg::settings::{ModeScope, TransactionModes};
 use proto::wire::SessionStatus;
@@ -31,6 +32,21 @@ impl OpenTransaction {
             && self.read_only
             && self.isolation == Isolation::Serializable
             && self.fixed_snapshot().is_none()
+    }
+
+    /// Sets DEFERRABLE for the open transaction. Fails with 25001 after a savepoint or a query.
+    pub(crate) fn set_deferrable(&mut self, deferrable: bool) -> SqlResult<()> {
+        let too_late = |why: &str| {
+            Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, format!("SET TRANSACTION [NOT] DEFERRABLE {why}")))
+        };
+        if !self.savepoints.is_empty() {
+            return too_late("cannot be called within a subtransaction");
+        }
+        if self.txn.is_some() && !self.unread {
+            return too_late("must be called before any query");
+        }
+        self.deferrable = deferrable;
+        Ok(())
     }
 }
 
@@ -58,7 +74,7 @@ impl UtilityStatement for TransactionModes {
                 (Some(on), ModeScope::Session) => {
                     session.assign("default_transaction_deferrable", Some(if on { "on" } else { "off" }), false)?
                 }
-                (Some(on), _) if session.in_block() => session.set_deferrable(on)?,
+                (Some(on), _) if session.transaction.in_block() => session.open(false)?.set_deferrable(on)?,
                 _ => {}
             }
             Ok(running)
@@ -67,29 +83,13 @@ impl UtilityStatement for TransactionModes {
 }
 
 impl Session {
-    /// Sets DEFERRABLE for the open transaction. Fails with 25001 after a savepoint or a query.
-    pub(crate) fn set_deferrable(&mut self, deferrable: bool) -> SqlResult<()> {
-        let open = self.open(false)?;
-        let too_late = |why: &str| {
-            Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, format!("SET TRANSACTION [NOT] DEFERRABLE {why}")))
-        };
-        if !open.savepoints.is_empty() {
-            return too_late("cannot be called within a subtransaction");
-        }
-        if open.txn.is_some() && !open.unread {
-            return too_late("must be called before any query");
-        }
-        open.deferrable = deferrable;
-        Ok(())
-    }
-
     /// Takes a safe snapshot for a DEFERRABLE transaction: retries until no concurrent serializable writer can cause an
     /// anomaly with it. Fails with 57014 if the wait is cancelled.
     pub(crate) async fn take_safe_snapshot(&mut self) -> SqlResult<Txn> {
         loop {
             let txn = self.begun().await?.with_late_snapshot().await?;
             self.backend.set_read_only();
-            let waited = self.guard().run(self.wait_for_writers(&txn)).await;
+            let waited = self.guard().run(wait_for_writers(&self.gateway, &self.backend, &txn)).await;
             self.backend.set_safe_snapshot_blockers(Vec::new());
             waited?;
             if txn.make_snapshot_safe() {
@@ -100,32 +100,32 @@ impl Session {
         }
     }
 
-    /// Waits until all read-write SERIALIZABLE transactions in this database that began before the snapshot have ended.
-    async fn wait_for_writers(&mut self, txn: &Txn) -> SqlResult<()> {
-        let (backend, mut pause) = (Arc::clone(&self.backend), FIRST_PAUSE);
-        let is_blocker = |session: &SessionStatus| {
-            (1..txn.first_snapshot().0).contains(&session.transaction)
-                && session.isolation == Isolation::Serializable.name()
-                && session.database_id == backend.database.id
-                && !session.read_only
-        };
-        loop {
-            let sessions = txn.client().gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
-            let blockers = Vec::from_iter(sessions.filter(is_blocker).map(|session| session.transaction));
-            if blockers.is_empty() {
-                return Ok(());
-            }
-            backend.set_safe_snapshot_blockers(blockers);
-            self.gateway.config().clock.sleep(pause).await;
-            pause = (2 * pause).min(MAX_PAUSE);
-        }
-    }
-
     /// Returns whether a table that the transaction uses was rewritten, or got new indexes or partitions, after the
     /// snapshot. Serialization conflicts are detected by key, so one on such a table's new keys could go unnoticed.
     pub(crate) fn has_newer_table(&self, txn: &Txn) -> bool {
         let (catalog, snapshot) = (self.snapshot(), txn.first_snapshot());
         let is_newer = |table| catalog.usable_from(table) > snapshot || catalog.is_created_since(table, snapshot);
         self.transaction.fence.uses().iter().any(|used| is_newer(used.table))
+    }
+}
+
+/// Waits until all read-write SERIALIZABLE transactions in this database that began before the snapshot have ended.
+async fn wait_for_writers(gateway: &Gateway, backend: &Backend, txn: &Txn) -> SqlResult<()> {
+    let mut pause = FIRST_PAUSE;
+    let is_blocker = |session: &SessionStatus| {
+        (1..txn.first_snapshot().0).contains(&session.transaction)
+            && session.isolation == Isolation::Serializable.name()
+            && session.database_id == backend.database.id
+            && !session.read_only
+    };
+    loop {
+        let sessions = txn.client().gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
+        let blockers = Vec::from_iter(sessions.filter(is_blocker).map(|session| session.transaction));
+        if blockers.is_empty() {
+            return Ok(());
+        }
+        backend.set_safe_snapshot_blockers(blockers);
+        gateway.config().clock.sleep(pause).await;
+        pause = (2 * pause).min(MAX_PAUSE);
     }
 }

@@ -4,6 +4,7 @@
 //! transaction keeps garbage collection from removing the row versions at that timestamp.
 
 use catalog::error::{SqlError, SqlResult, SqlState};
+use gateway::{Gateway, backend::Backend};
 use proto::Timestamp;
 use table::write::Isolation;
 
@@ -33,13 +34,6 @@ impl Session {
             return Err(SqlError::unsupported("an export of an imported or past snapshot"));
         }
         Ok(identifier(self.backend.pid, txn.read_ts().await?))
-    }
-
-    /// Exports the snapshot at `ts` outside of a transaction, until the next command of this replication connection.
-    /// Returns its identifier. The caller must keep garbage collection below `ts` during the call.
-    pub(crate) fn export_past_snapshot(&self, ts: Timestamp) -> String {
-        self.backend.set_exported_snapshot(Some(self.gateway.client().begin_at(ts)));
-        identifier(self.backend.pid, ts)
     }
 
     /// Runs SET TRANSACTION SNAPSHOT. Fails with 22023 unless the exporting transaction is still open, and with 0A000
@@ -83,4 +77,11 @@ impl Session {
         }
         Ok(RunningStatement::done("SET"))
     }
+}
+
+/// Exports the snapshot at `ts` outside of a transaction, until the next command of this replication connection.
+/// Returns its identifier. The caller must keep garbage collection below `ts` during the call.
+pub(crate) fn export_past_snapshot(gateway: &Gateway, backend: &Backend, ts: Timestamp) -> String {
+    backend.set_exported_snapshot(Some(gateway.client().begin_at(ts)));
+    identifier(backend.pid, ts)
 }

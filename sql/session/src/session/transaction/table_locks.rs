@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use catalog::LeasedCatalog;
 use catalog::{
     CatalogSnapshot, FenceOutcome,
     access::Class,
@@ -15,8 +16,8 @@ use catalog::{
 use ddl::PendingDdl;
 use gateway::table_locks::{TableLockRequest, WeakLockRequest, not_available};
 use pg::ddl::Lock;
-use table::write::locking;
 
+use super::{State, Transaction};
 use crate::session::{Session, protocol::portal::RunningStatement, query::run::guarded};
 
 /// Returns the ids and names of the relations that LOCK TABLE locks for `name`: a table and its descendants, or a view
@@ -60,23 +61,44 @@ fn lock_targets(
     Ok(targets)
 }
 
-impl Session {
-    /// Returns the options with which the statement `sql` requests table locks.
-    pub(crate) fn ask(&self, sql: &str) -> TableLockRequest {
-        TableLockRequest { wait: true, timeout: self.lock_timeout(), label: locking::label(sql) }
+impl Transaction {
+    /// Tries to take the table locks of a query or DML statement without waiting. `snapshot` is the catalog that the
+    /// statement was planned against.
+    pub(crate) fn enter_fence(
+        &self,
+        tables: &[(u32, Mode)],
+        snapshot: &CatalogSnapshot,
+        past: bool,
+        catalog: &LeasedCatalog,
+    ) -> SqlResult<FenceOutcome> {
+        let planned = match &self.state {
+            State::Open(open) => open.pending.as_ref().map_or(snapshot.version, |pending| pending.base_version),
+            _ => snapshot.version,
+        };
+        let entered = self.fence.enter(tables, past, planned, || catalog.current_version());
+        self.fence.check().map(|()| entered)
     }
 
+    /// Checks that the rows read so far are safe to send to the client: their tables' definitions have not changed, and
+    /// this gateway's lease on the catalog has not expired.
+    pub(crate) fn check_schema_current(&self, catalog: &LeasedCatalog) -> SqlResult<()> {
+        self.fence.check()?;
+        catalog.check()
+    }
+}
+
+impl Session {
     /// Runs LOCK TABLE. Fails with 25P01 outside of a transaction block, and with 55P03 if NOWAIT would have to wait.
     pub(crate) async fn lock_tables(&mut self, lock: &Lock, sql: &str, single: bool) -> SqlResult<RunningStatement> {
-        if single && !self.in_block() {
+        if single && !self.transaction.in_block() {
             let message = "LOCK TABLE can only be used in transaction blocks";
             return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
         }
-        if self.is_past() {
+        if self.transaction.is_past() {
             return Err(SqlError::unsupported("LOCK TABLE in a transaction AS OF SYSTEM TIME"));
         }
         let mode = Mode::ALL[lock.mode];
-        let ask = TableLockRequest { wait: !lock.nowait, ..self.ask(sql) };
+        let ask = TableLockRequest { wait: !lock.nowait, ..self.settings.lock_request(sql) };
         for target in &lock.tables {
             let held = self.catalog.held();
             guarded(self, held).await?;
@@ -89,7 +111,7 @@ impl Session {
                     break;
                 }
                 for (id, name) in &wanted {
-                    if !self.is_own(*id) {
+                    if !is_uncommitted(&self.catalog, *id) {
                         self.lock_id((*id, name), mode, &ask).await?;
                     }
                 }
@@ -106,12 +128,13 @@ impl Session {
         sql: &str,
         wanted: impl Fn(&CatalogSnapshot) -> Vec<(u32, Mode)>,
     ) -> SqlResult<()> {
-        let ask = self.ask(sql);
+        let ask = self.settings.lock_request(sql);
         loop {
             self.rebase();
             let snapshot = self.snapshot();
             let fence = Arc::clone(&self.transaction.fence);
-            let is_missing = |(id, mode): &(u32, Mode)| !self.is_own(*id) && !fence.held(*id).cover(*mode);
+            let is_missing =
+                |(id, mode): &(u32, Mode)| !is_uncommitted(&self.catalog, *id) && !fence.held(*id).cover(*mode);
             let missing: Vec<(u32, Mode)> = wanted(&snapshot).into_iter().filter(is_missing).collect();
             if missing.is_empty() {
                 return Ok(());
@@ -121,11 +144,6 @@ impl Session {
                 self.lock_id((id, &name), mode, &ask).await?;
             }
         }
-    }
-
-    /// Returns whether the catalog object with this id was created by this transaction, so that no other one sees it.
-    pub(crate) fn is_own(&self, id: u32) -> bool {
-        !self.catalog.current().has(id)
     }
 
     /// Locks what a statement has changed and no table lock covers, until the transaction ends: ownership and privilege
@@ -138,7 +156,7 @@ impl Session {
         let mut changes = Vec::from_iter(&pending.changes.protections);
         changes.retain(|(key, _)| {
             let id = pg::oids::object_of(key.1).or_else(|| pg::oids::table_of(key.1));
-            id.is_none_or(|id| !self.is_own(id))
+            id.is_none_or(|id| !is_uncommitted(&self.catalog, id))
                 && earlier.as_ref().is_none_or(|earlier| !earlier.changes.protections.contains_key(*key))
         });
         let mut objects = Vec::from_iter(&pending.changes.put_objects);
@@ -161,7 +179,7 @@ impl Session {
         let keys = Vec::from_iter(keys);
         let (client, tables) = (self.gateway.client().clone(), Arc::clone(&self.transaction.tables));
         let txn = self.begun().await?;
-        let lock = self.ask(tag).row_lock(kv::RowLockMode::Update);
+        let lock = self.settings.lock_request(tag).row_lock(kv::RowLockMode::Update);
         guarded(self, async {
             txn.lock_rows(&keys, &lock).await?;
             tables.reach_version(store::version(&client.begin().await?).await?).await
@@ -228,4 +246,9 @@ impl Session {
         fence.wants(None);
         waited
     }
+}
+
+/// Returns whether the catalog object with this id was created by this transaction, so that no other one sees it.
+pub(crate) fn is_uncommitted(catalog: &LeasedCatalog, id: u32) -> bool {
+    !catalog.current().has(id)
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use catalog::CatalogSnapshot;
 use catalog::{
     access::{Class, roles},
     error::{Severity, SqlError, SqlResult, SqlState},
@@ -59,7 +60,7 @@ impl Session {
         let oid = |name: &RoleName| roles::resolve(&catalog, name);
         Ok(match change {
             AccessChange::Acl(change, objects) => {
-                self.notices.extend(grant::run(pending, change, objects, &facts)?);
+                self.outbox.add_notices(grant::run(pending, change, objects, &facts)?);
                 if change.grants { "GRANT" } else { "REVOKE" }
             }
             AccessChange::Defaults { roles, schemas, change } => {
@@ -69,7 +70,7 @@ impl Session {
             AccessChange::Owner { class, name, if_exists, to } => {
                 match grant::resolve(&catalog, *class, name, &facts) {
                     Err(error) if *if_exists && error.sqlstate == SqlState::UNDEFINED_TABLE => {
-                        self.notices.push(SqlError::notice(
+                        self.outbox.add_notice(SqlError::notice(
                             Severity::Notice,
                             SqlState::SUCCESS,
                             format!("{}, skipping", error.message),
@@ -77,7 +78,7 @@ impl Session {
                     }
                     found => {
                         for object in found? {
-                            self.notices.extend(owner::alter(pending, &object, oid(to)?)?);
+                            self.outbox.add_notices(owner::alter(pending, &object, oid(to)?)?);
                         }
                     }
                 }
@@ -99,7 +100,7 @@ impl Session {
             }
             AccessChange::Policy(statement) => {
                 let gateway = Arc::clone(&self.gateway);
-                self.notices.extend(policy::run(&gateway, pending, statement, &facts).await?);
+                self.outbox.add_notices(policy::run(&gateway, pending, statement, &facts).await?);
                 match statement.action {
                     PolicyAction::Create { .. } => "CREATE POLICY",
                     PolicyAction::Alter(_) | PolicyAction::Rename(_) => "ALTER POLICY",
@@ -110,20 +111,8 @@ impl Session {
         })
     }
 
-    /// Returns the objects that DROP OWNED drops.
-    pub(in crate::session) fn owned_objects(&self, roles: &[RoleName], cascade: bool) -> SqlResult<Request> {
-        let (catalog, mut request) = (self.snapshot(), Request { cascade, ..Request::default() });
-        for name in roles {
-            let owned = owner::owned_by(&catalog, roles::resolve(&catalog, name)?, "drop")?;
-            for object in owned.iter().filter(|object| !matches!(object.class, Class::Database | Class::Subscription)) {
-                request.named.extend(catalog.addresses_of(object)?);
-            }
-        }
-        Ok(request)
-    }
-
     async fn drop_owned(&mut self, roles: &[RoleName], cascade: bool) -> SqlResult<()> {
-        let request = self.owned_objects(roles, cascade)?;
+        let request = owned_objects(&self.snapshot(), roles, cascade)?;
         self.schema_change(SchemaStatement::Access(&AccessChange::RevokeAll(roles.to_vec())), false).await?;
         self.schema_change(SchemaStatement::Drop(&request), false).await.map(drop)
     }
@@ -168,7 +157,23 @@ impl Session {
                 result = Box::pin(self.run_utility(text)).await;
             }
         }
-        self.leave_frames(depth);
+        self.settings.leave_frames(depth);
         result.map(drop).map_err(SqlError::without_position)
     }
+}
+
+/// Returns the objects that DROP OWNED drops.
+pub(in crate::session) fn owned_objects(
+    catalog: &CatalogSnapshot,
+    roles: &[RoleName],
+    cascade: bool,
+) -> SqlResult<Request> {
+    let mut request = Request { cascade, ..Request::default() };
+    for name in roles {
+        let owned = owner::owned_by(catalog, roles::resolve(catalog, name)?, "drop")?;
+        for object in owned.iter().filter(|object| !matches!(object.class, Class::Database | Class::Subscription)) {
+            request.named.extend(catalog.addresses_of(object)?);
+        }
+    }
+    Ok(request)
 }

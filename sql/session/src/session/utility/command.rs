@@ -36,6 +36,9 @@ use syntax::{
 };
 use table::write::Isolation;
 
+use crate::session::functions::xid;
+use crate::session::host::tables::PreparedSource;
+use crate::session::transaction;
 use crate::{
     field::Field,
     plan::PlanKind,
@@ -48,7 +51,7 @@ use crate::{
             step::{RowBatch, RowShape},
         },
         settings::{ROLE, SESSION_AUTHORIZATION, Settings, descriptions::short_description},
-        transaction::{State, retry::Checkpoint},
+        transaction::retry::Checkpoint,
     },
 };
 
@@ -157,7 +160,7 @@ impl Session {
     fn begin(&mut self, modes: &[TransactionMode]) -> SqlResult<RunningStatement> {
         if self.transaction.status() == TransactionStatus::InTransaction {
             let message = "there is already a transaction in progress";
-            self.notices.push(SqlError::notice(Severity::Warning, SqlState::ACTIVE_SQL_TRANSACTION, message));
+            self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
         self.open(true)?.explicit = true;
         self.set_modes(modes)?;
@@ -172,24 +175,11 @@ impl Session {
                 TransactionMode::AccessMode(access) => {
                     self.set_read_only(*access == TransactionAccessMode::ReadOnly)?
                 }
-                TransactionMode::IsolationLevel(level) => self.set_isolation(Isolation::named(level_name(level))?)?,
+                TransactionMode::IsolationLevel(level) => {
+                    self.open(false)?.set_isolation(Isolation::named(level_name(level))?)?
+                }
             }
         }
-        Ok(())
-    }
-
-    fn set_isolation(&mut self, isolation: Isolation) -> SqlResult<()> {
-        let open = self.open(false)?;
-        if open.txn.is_some() && open.isolation != isolation {
-            if !open.unread {
-                let message = "SET TRANSACTION ISOLATION LEVEL must be called before any query";
-                return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
-            }
-            if [open.isolation, isolation].contains(&Isolation::Serializable) {
-                return Err(SqlError::unsupported("changing to or from SERIALIZABLE after LOCK TABLE"));
-            }
-        }
-        open.isolation = isolation;
         Ok(())
     }
 
@@ -204,13 +194,13 @@ impl Session {
                 return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
             }
             let message = "there is no transaction in progress";
-            self.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+            self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
         }
         let commit = commit && status != TransactionStatus::Failed;
         if commit {
             self.hold_cursors().await?
         } else {
-            self.end_portals()
+            self.portals.close_unheld()
         }
         self.end_transaction(commit, chain).await?;
         Ok(RunningStatement::done(if commit { "COMMIT" } else { "ROLLBACK" }))
@@ -218,12 +208,12 @@ impl Session {
 
     /// Commits or rolls back. With `chain`, starts a new transaction with the same modes.
     pub(crate) async fn end_transaction(&mut self, commit: bool, chain: bool) -> SqlResult<()> {
-        let (explicit, modes) = (self.in_block(), self.transaction.modes().filter(|_| chain));
+        let (explicit, modes) = (self.transaction.in_block(), self.transaction.modes().filter(|_| chain));
         if commit {
             self.commit().await?;
         } else {
             self.rollback();
-            Box::pin(self.locks_released()).await;
+            Box::pin(self.transaction.locks_released(&self.backend)).await;
         }
         if let Some(modes) = modes {
             let open = self.open(explicit)?;
@@ -234,12 +224,12 @@ impl Session {
 
     fn reset_all(&mut self) {
         self.schema_changes += 1;
-        self.before_setting();
+        self.transaction.before_setting(&self.settings);
         if let Some(changed) = self.transaction.open().and_then(|open| open.settings.as_mut()) {
             changed.committed.reset_all(&self.settings);
         }
         let changes = self.settings.reset_all();
-        self.changes.extend(changes);
+        self.outbox.add_parameter_changes(changes);
     }
 
     /// Runs SET TRANSACTION, or with `of_session` SET SESSION CHARACTERISTICS.
@@ -256,11 +246,14 @@ impl Session {
                 self.assign(name, Some(value), false)
             });
         }
-        if self.transaction.status() != TransactionStatus::Idle || self.is_in_function() || self.in_implicit_block() {
+        if self.transaction.status() != TransactionStatus::Idle
+            || self.transaction.is_in_function()
+            || transaction::in_implicit_block(&self.backend)
+        {
             return self.set_modes(modes);
         }
         let message = "SET TRANSACTION can only be used in transaction blocks";
-        self.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+        self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
         Ok(())
     }
 
@@ -277,7 +270,9 @@ impl Session {
             (Some(name), value) if is_transaction_mode(name) => {
                 let value =
                     value.map_or_else(|| Settings::default().show(name).map(str::to_owned), |it| Ok(it.to_owned()))?;
-                let applies = self.in_block() || self.is_in_function() || self.in_implicit_block();
+                let applies = self.transaction.in_block()
+                    || self.transaction.is_in_function()
+                    || transaction::in_implicit_block(&self.backend);
                 self.set_transaction_mode(name, &value, applies)
             }
             (Some(name), value) => self.assign(name, value, set.local),
@@ -295,9 +290,9 @@ impl Session {
         checked.set(name, value)?;
         match checked.spelling(name).as_str() {
             _ if !applies => Ok(()),
-            "transaction_isolation" => self.set_isolation(Isolation::named(checked.show(name)?)?),
+            "transaction_isolation" => self.open(false)?.set_isolation(Isolation::named(checked.show(name)?)?),
             "transaction_read_only" => self.set_read_only(checked.is_on(name)),
-            _ => self.set_deferrable(checked.is_on(name)),
+            _ => self.open(false)?.set_deferrable(checked.is_on(name)),
         }
     }
 
@@ -313,28 +308,7 @@ impl Session {
             "flaredb.planner_runs" => vec![vec![Datum::text(runs)]],
             _ => vec![vec![Datum::text(self.seen_settings()?.show(name)?)]],
         };
-        Ok(self.text_rows("SHOW", rows))
-    }
-
-    /// Returns the isolation level of the open transaction, or else of the next one.
-    pub(crate) fn isolation(&self) -> SqlResult<Isolation> {
-        match &self.transaction.state {
-            State::Open(open) => Ok(open.isolation),
-            _ => Ok(self.settings.typed.default_isolation),
-        }
-    }
-
-    /// Returns a completed statement with this command tag and these rows, whose columns are all of type text.
-    fn text_rows(&self, tag: &str, rows: Vec<Vec<Datum>>) -> RunningStatement {
-        let width = rows.first().map_or(1, Vec::len);
-        let types = vec![PgType::Text.plain(); width];
-        let shape = Arc::new(RowShape { types, settings: self.settings.format.clone() });
-        let mut running = RunningStatement::with_tag(Tag::Fixed(tag.to_owned()));
-        let count = rows.len();
-        let datums = rows.into_iter().flatten().collect();
-        running.ready = VecDeque::from([RowBatch::from_datums(Arc::clone(&shape), count, datums)]);
-        running.shape = shape;
-        running
+        Ok(text_rows(&self.settings.format, "SHOW", rows))
     }
 
     /// Queues a LISTEN or UNLISTEN, which takes effect at COMMIT.
@@ -347,7 +321,7 @@ impl Session {
     async fn discard(&mut self, object: &DiscardObject) -> SqlResult<RunningStatement> {
         match object {
             DiscardObject::ALL => {
-                self.check_top_level("DISCARD ALL")?;
+                self.transaction.check_top_level("DISCARD ALL", &self.backend)?;
                 [SESSION_AUTHORIZATION, ROLE].into_iter().try_for_each(|name| self.assign(name, None, false))?;
                 self.statements.clear();
                 self.portals.clear();
@@ -359,7 +333,7 @@ impl Session {
                 Ok(RunningStatement::done("DISCARD ALL"))
             }
             DiscardObject::PLANS => {
-                self.discard_plans();
+                self.statements.discard_plans();
                 Ok(RunningStatement::done("DISCARD PLANS"))
             }
             DiscardObject::SEQUENCES => {
@@ -445,10 +419,11 @@ impl Session {
         let types = prepare.types.iter().map(|name| ddl::type_name::of_parameter(name, &catalog));
         let prepared = self.prepare_command(sql.clone(), command.clone(), types.collect::<SqlResult<_>>()?);
         // PostgreSQL shows the client's whole message as the text of a prepared statement.
-        let message = if self.is_in_function() { text.to_owned() } else { self.backend.current_query() };
+        let message = if self.transaction.is_in_function() { text.to_owned() } else { self.backend.current_query() };
         let before = message.find(text).map_or(0, |start| message[..start].chars().count() as u32);
         let prepared = prepared.map_err(|error| error.shifted(*at))?;
-        self.keep_statement(&prepare.name, PreparedStatement { sql_offset: before + *at, ..prepared }, Some(&message))?;
+        let prepared = PreparedStatement { sql_offset: before + *at, ..prepared };
+        self.statements.add(&prepare.name, prepared, || PreparedSource::new(&message, true, &self.gateway))?;
         Ok(RunningStatement::done("PREPARE"))
     }
 
@@ -463,7 +438,7 @@ impl Session {
             };
             match result {
                 Ok(tag) => return Ok(RunningStatement::done(tag)),
-                Err(error) if single && self.may_retry(&error) && retries < MAX_DDL_RETRIES => {
+                Err(error) if single && self.transaction.may_retry(&error) && retries < MAX_DDL_RETRIES => {
                     retries += 1;
                     self.prepare_retry(&checkpoint).await?;
                 }
@@ -540,7 +515,12 @@ impl Session {
             self.lock_for("ALTER TABLE", table).await?;
             if locks::online(ddl, &self.snapshot()).is_some() {
                 let (tables, fence) = (Arc::clone(&self.transaction.tables), Arc::clone(&self.transaction.fence));
-                return Ok(Some(LateLock { tables, fence, txn: self.begun().await?, ask: self.ask(sql) }));
+                return Ok(Some(LateLock {
+                    tables,
+                    fence,
+                    txn: self.begun().await?,
+                    ask: self.settings.lock_request(sql),
+                }));
             }
         }
         self.lock_changed(&statement).await.map(|()| None)
@@ -601,8 +581,9 @@ impl Session {
         let txn = self.open(false)?.txn.clone();
         self.rebase();
         let base = self.catalog.of(self.backend.database.id);
-        let keeps_snapshot = matches!(self.isolation()?, Isolation::RepeatableRead | Isolation::Serializable)
-            && !self.open(false)?.unread;
+        let keeps_snapshot =
+            matches!(self.transaction.isolation(&self.settings)?, Isolation::RepeatableRead | Isolation::Serializable)
+                && !self.open(false)?.unread;
         let (settings, locks_late) = (self.timed_settings(), late_lock.is_some());
         let snapshot = txn.as_ref().filter(|_| keeps_snapshot).and_then(|txn| txn.read_ts_taken());
         let transaction = DdlTransaction { snapshot, txn, late_lock, ..self.ddl_transaction(&settings, single) };
@@ -639,8 +620,8 @@ impl Session {
         if let Some(Ddl::Truncate(truncate)) = ddl {
             self.record_truncate(&before, truncate).boxed().await?;
         }
-        if self.in_block() && self.open(false)?.txn.is_some() {
-            self.assign_xid().boxed().await?;
+        if self.transaction.in_block() && self.open(false)?.txn.is_some() {
+            xid::assign_xid(&self.gateway, &self.backend).boxed().await?;
         }
         if locks_late {
             // The ACCESS EXCLUSIVE lock was postponed to the end of an online table rewrite. Take it now, in case no
@@ -659,7 +640,7 @@ impl Session {
             snapshot: None,
             txn: None,
             settings: settings.clone(),
-            lock_timeout: self.lock_timeout(),
+            lock_timeout: self.settings.typed.lock_timeout,
             guard: self.guard(),
             backend: Arc::clone(&self.backend),
             late_lock: None,
@@ -711,7 +692,7 @@ impl Session {
             SchemaStatement::Ddl(statement, _) => {
                 let mut earlier = Vec::new();
                 let applied = self.apply_ddl(transaction, pending, statement, &mut earlier).await;
-                self.notices.extend(earlier);
+                self.outbox.add_notices(earlier);
                 (statement.tag(), applied?)
             }
             SchemaStatement::Drop(request) => {
@@ -754,7 +735,7 @@ impl Session {
                 ("ALTER DOMAIN", Vec::from_iter(domain::alter(place, pending, alter).await?))
             }
         };
-        self.notices.extend(notices);
+        self.outbox.add_notices(notices);
         Ok(tag)
     }
 
@@ -814,7 +795,7 @@ impl Session {
             let notice = SqlError::notice(Severity::Notice, SqlState::SUCCESS, notice);
             defined = Ok(std::iter::once(notice).chain(notices).collect());
         }
-        self.notices.extend(defined?);
+        self.outbox.add_notices(defined?);
         self.has_temporary |= pending.changes.put_objects.iter().any(|object| object.schema == schema);
         Ok(())
     }
@@ -834,7 +815,7 @@ impl Session {
             _ => None,
         };
         if schema.is_some_and(|schema| schema == self.temporary_schema()) {
-            self.check_unrestricted("create temporary table")?;
+            self.settings.check_unrestricted("create temporary table")?;
             self.has_temporary = true;
         }
         let (gateway, facts) = (&Arc::clone(&self.gateway), Arc::clone(&pending.facts));
@@ -907,4 +888,17 @@ fn show_name(variable: &[Ident]) -> &str {
 /// Returns error 0A000 for a statement that is not implemented.
 fn unsupported(statement: &Statement) -> SqlError {
     SqlError::unsupported(syntax::parse::shown(statement))
+}
+
+/// Returns a completed statement with this command tag and these rows, whose columns are all of type text.
+fn text_rows(format: &FormatSettings, tag: &str, rows: Vec<Vec<Datum>>) -> RunningStatement {
+    let width = rows.first().map_or(1, Vec::len);
+    let types = vec![PgType::Text.plain(); width];
+    let shape = Arc::new(RowShape { types, settings: format.clone() });
+    let mut running = RunningStatement::with_tag(Tag::Fixed(tag.to_owned()));
+    let count = rows.len();
+    let datums = rows.into_iter().flatten().collect();
+    running.ready = VecDeque::from([RowBatch::from_datums(Arc::clone(&shape), count, datums)]);
+    running.shape = shape;
+    running
 }

@@ -19,6 +19,7 @@ use pg::DatabaseStatement;
 use proto::wire::SignalRequest;
 
 use super::{UtilityStatement, command::SchemaStatement};
+use crate::session::settings::identity;
 use crate::session::{Session, protocol::portal::RunningStatement};
 
 /// How long to wait for other sessions to leave a database, for example before DROP DATABASE.
@@ -53,7 +54,7 @@ impl UtilityStatement for DatabaseStatement {
                         .map(|()| RunningStatement::done(tag));
                 }
                 DatabaseStatement::Drop { name, force, .. } => {
-                    session.check_no_active_slots(name).await?;
+                    session.slots().check_no_active_slots(name).await?;
                     if let Ok(database) = session.snapshot().database(name) {
                         subscription::check_none(&session.catalog.of(database.id), name)?;
                     }
@@ -108,7 +109,10 @@ impl Session {
             let sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
             let others = sessions.filter(|session| session.database_id == database.id && session.pid != own);
             let others: Vec<_> = others.collect();
-            others.iter().filter(|_| force).try_for_each(|session| self.check_signal(&session.user, true))?;
+            others
+                .iter()
+                .filter(|_| force)
+                .try_for_each(|session| identity::check_signal(&self.snapshot(), &session.user, true))?;
             let others: Vec<u32> = others.iter().map(|session| session.pid).collect();
             if others.is_empty() {
                 return Ok(());

@@ -106,7 +106,7 @@ impl UtilityStatement for pg::ddl::DropOfNothing {
     fn run<'a>(&'a self, session: &'a mut Session, _: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             let notices = ddl::drop::of_nothing(&session.snapshot(), self)?;
-            session.notices.extend(notices);
+            session.outbox.add_notices(notices);
             Ok(RunningStatement::done(self.tag))
         })
     }
@@ -222,7 +222,7 @@ impl Session {
             _ => return Ok(done),
         };
         let waiter = self.begun().await?;
-        let (gateway, ask) = (Arc::clone(&self.gateway), self.ask(sql));
+        let (gateway, ask) = (Arc::clone(&self.gateway), self.settings.lock_request(sql));
         self.guard().run(gateway.users_ended(parent.id, &waiter, &ask)).await?;
         self.rollback();
         let catalog = self.snapshot();

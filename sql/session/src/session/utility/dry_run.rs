@@ -55,13 +55,13 @@ impl Session {
         }
         let mut pending = PendingDdl::new(&emptied);
         pending.facts = Arc::new(self.facts());
-        let earlier = self.notices.len();
+        let earlier = self.outbox.notice_count();
         let applied = self.apply_and_settle(&mut pending, statement).await;
         let mut changes = pending.changes.clone();
         self.discard_changes(pending, &actual)?;
         catalog::user_types::learn(&actual);
         if let Err(error) = applied {
-            self.order_notices(earlier);
+            self.outbox.order_notices(earlier, &self.backend);
             return Err(error);
         }
         for table in &mut changes.put {
@@ -69,7 +69,7 @@ impl Session {
                 *table = with_storage_of(table, stored);
             }
         }
-        Ok(DryRun { changes, notices: self.notices.split_off(earlier.min(self.notices.len())) })
+        Ok(DryRun { changes, notices: self.outbox.take_notices_after(earlier) })
     }
 
     async fn apply_and_settle(&mut self, pending: &mut PendingDdl, statement: SchemaStatement<'_>) -> SqlResult<()> {

@@ -26,10 +26,12 @@ use pg::{
 };
 use syntax::split_points;
 
+use super::access;
 use super::{
     command::{MAX_DDL_RETRIES, SchemaStatement},
     table_rewrite::RewriteEvents,
 };
+use crate::session::transaction::RoutineState;
 use crate::{
     plan::PlanKind,
     session::{
@@ -70,6 +72,31 @@ fn ddl_command(sql: &str) -> Option<(ParsedStatement, DdlCommand)> {
     Some((parsed, DdlCommand { is_concurrent: command.is_concurrent || has_split, ..command }))
 }
 
+impl RoutineState {
+    pub(crate) fn command_frame(&mut self) -> SqlResult<&mut CommandFrame> {
+        self.ddl_commands.last_mut().ok_or_else(|| SqlError::internal("no DDL command runs"))
+    }
+
+    /// Returns the command whose event triggers are running, if the event is `wanted`.
+    fn firing_command(&self, wanted: Option<DdlEvent>) -> Option<&CommandFrame> {
+        let frame = self.ddl_commands.last()?;
+        frame.event.filter(|event| wanted.is_none_or(|wanted| wanted == *event)).map(|_| frame)
+    }
+
+    /// Implements `pg_event_trigger_dropped_objects`, which is called `name`.
+    pub(crate) fn dropped_objects(&self, name: &str) -> SqlResult<Rows> {
+        let dropped = self.firing_command(Some(DdlEvent::SqlDrop)).and_then(|frame| frame.dropped.as_ref());
+        dropped.ok_or_else(|| misplaced(name, "a sql_drop"))?.rows()
+    }
+
+    /// Implements `pg_event_trigger_table_rewrite_oid` and `pg_event_trigger_table_rewrite_reason`.
+    pub(crate) fn table_rewrite(&self, name: &str) -> SqlResult<Datum> {
+        let frame = self.firing_command(Some(DdlEvent::TableRewrite));
+        let (table, reasons) = frame.ok_or_else(|| misplaced(name, "a table_rewrite"))?.rewrites.current;
+        Ok(if name.ends_with("oid") { Datum::Oid(table) } else { Datum::Int4(reasons) })
+    }
+}
+
 impl Session {
     /// Returns false if the portal's statement is sure to fire no event trigger.
     pub(crate) fn may_fire_event_triggers(&mut self, portal: &Portal) -> bool {
@@ -100,7 +127,7 @@ impl Session {
         let frames = &self.transaction.routines.ddl_commands;
         if frames.last().is_some_and(|frame| frame.tag == "CREATE SCHEMA" && frame.event.is_none()) {
             let (done, executed) = self.run_and_record(portal, (&parsed, &command), false).await?;
-            self.command_frame()?.executed.push(executed);
+            self.transaction.routines.command_frame()?.executed.push(executed);
             return Ok(done);
         }
         let (depth, checkpoint, mut retries) = (frames.len(), self.checkpoint(), 0);
@@ -110,7 +137,10 @@ impl Session {
             self.transaction.routines.ddl_commands.truncate(depth);
             match result {
                 Err(error)
-                    if single && !command.is_concurrent && self.may_retry(&error) && retries < MAX_DDL_RETRIES =>
+                    if single
+                        && !command.is_concurrent
+                        && self.transaction.may_retry(&error)
+                        && retries < MAX_DDL_RETRIES =>
                 {
                     retries += 1;
                     self.prepare_retry(&checkpoint).await?;
@@ -144,7 +174,7 @@ impl Session {
         };
         let (done, executed) = self.run_and_record(portal, (parsed, command), is_apart).await?;
         self.fire_remaining_rewrites()?;
-        let frame = self.command_frame()?;
+        let frame = self.transaction.routines.command_frame()?;
         frame.dropped = named.map(|named| executed.dropped(named)).filter(|dropped| !dropped.is_empty());
         frame.executed.insert(0, executed);
         if frame.dropped.is_some() {
@@ -164,10 +194,10 @@ impl Session {
         (parsed, command): (&ParsedStatement, &DdlCommand),
         single: bool,
     ) -> SqlResult<(RunningStatement, ExecutedCommand)> {
-        let (before, earlier) = (self.snapshot(), self.notices.len());
+        let (before, earlier) = (self.snapshot(), self.outbox.notice_count());
         let done = self.run_command(portal, single).await;
-        self.drop_repeated_notices(earlier);
-        self.order_notices(earlier);
+        self.outbox.drop_repeated_notices(earlier, self.transaction.routines.dry_run_notices());
+        self.outbox.order_notices(earlier, &self.backend);
         let (done, mut written) = (done?, Vec::new());
         if single {
             // The command has committed, so its tables are no longer among the transaction's changes.
@@ -186,7 +216,9 @@ impl Session {
     /// Returns the objects that DROP or DROP OWNED names, after locking their tables. The command reports any error.
     async fn objects_to_drop(&mut self, parsed: &ParsedStatement, command: &DdlCommand) -> SqlResult<Vec<Address>> {
         if let Ok(Some(AccessStatement::DropOwned { roles, cascade })) = AccessStatement::of(parsed) {
-            return Ok(self.owned_objects(&roles, cascade).map(|request| request.named).unwrap_or_default());
+            return Ok(access::owned_objects(&self.snapshot(), &roles, cascade)
+                .map(|request| request.named)
+                .unwrap_or_default());
         }
         if parsed.dropping().is_none() || !command.dropped_parts.is_empty() {
             return Ok(Vec::new());
@@ -228,10 +260,6 @@ impl Session {
         self.dry_run(SchemaStatement::Ddl(&ddl, parsed.text())).await.map(drop)
     }
 
-    pub(crate) fn command_frame(&mut self) -> SqlResult<&mut CommandFrame> {
-        self.transaction.routines.ddl_commands.last_mut().ok_or_else(|| SqlError::internal("no DDL command runs"))
-    }
-
     /// Calls the triggers of an event of the innermost running command.
     async fn fire_event(&mut self, event: DdlEvent) -> SqlResult<()> {
         thread::enter().await?;
@@ -240,7 +268,7 @@ impl Session {
 
     /// Like [`Self::fire_event`], for a caller that runs on the session's thread.
     pub(crate) fn call_triggers(&mut self, event: DdlEvent) -> SqlResult<()> {
-        let frame = self.command_frame()?;
+        let frame = self.transaction.routines.command_frame()?;
         frame.event = Some(event);
         let (tag, catalog) = (frame.tag, self.snapshot());
         for id in event_trigger::functions(&catalog, event, tag) {
@@ -249,32 +277,14 @@ impl Session {
                 Ok(runtime.call_event_trigger(function, event, tag)?)
             })?;
         }
-        self.command_frame()?.event = None;
+        self.transaction.routines.command_frame()?.event = None;
         Ok(())
-    }
-
-    /// Returns the command whose event triggers are running, if the event is `wanted`.
-    fn firing_command(&self, wanted: Option<DdlEvent>) -> Option<&CommandFrame> {
-        let frame = self.transaction.routines.ddl_commands.last()?;
-        frame.event.filter(|event| wanted.is_none_or(|wanted| wanted == *event)).map(|_| frame)
     }
 
     /// Implements `pg_event_trigger_ddl_commands`, which is called `name`.
     pub(crate) fn executed_commands(&self, name: &str) -> SqlResult<Rows> {
-        let (frame, now) = (self.firing_command(None).ok_or_else(|| misplaced(name, "an"))?, self.snapshot());
+        let (frame, now) =
+            (self.transaction.routines.firing_command(None).ok_or_else(|| misplaced(name, "an"))?, self.snapshot());
         Ok(frame.executed.iter().map(|command| command.rows(&now)).collect::<SqlResult<Vec<_>>>()?.concat())
-    }
-
-    /// Implements `pg_event_trigger_dropped_objects`, which is called `name`.
-    pub(crate) fn dropped_objects(&self, name: &str) -> SqlResult<Rows> {
-        let dropped = self.firing_command(Some(DdlEvent::SqlDrop)).and_then(|frame| frame.dropped.as_ref());
-        dropped.ok_or_else(|| misplaced(name, "a sql_drop"))?.rows()
-    }
-
-    /// Implements `pg_event_trigger_table_rewrite_oid` and `pg_event_trigger_table_rewrite_reason`.
-    pub(crate) fn table_rewrite(&self, name: &str) -> SqlResult<Datum> {
-        let frame = self.firing_command(Some(DdlEvent::TableRewrite));
-        let (table, reasons) = frame.ok_or_else(|| misplaced(name, "a table_rewrite"))?.rewrites.current;
-        Ok(if name.ends_with("oid") { Datum::Oid(table) } else { Datum::Int4(reasons) })
     }
 }

@@ -39,7 +39,7 @@ impl UtilityStatement for LoadStatement {
                     for name in session.settings.reserve_plpgsql() {
                         let message = format!("invalid configuration parameter name \"{name}\", removing it");
                         let warning = SqlError::notice(Severity::Warning, SqlState::INVALID_NAME, message);
-                        session.notices.push(warning.with_detail("\"plpgsql\" is now a reserved prefix."));
+                        session.outbox.add_notice(warning.with_detail("\"plpgsql\" is now a reserved prefix."));
                     }
                 }
                 library if pg::extensions::named(library).is_some() => {}

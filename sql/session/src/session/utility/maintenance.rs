@@ -13,6 +13,7 @@ use catalog::{
 };
 use ddl::{PendingDdl, constraint::foreign_key};
 use futures::future::BoxFuture;
+use gateway::backend::Backend;
 use gateway::table_locks::TableLockRequest;
 use pg::{
     ddl::{AlterAction, AlterTable, Ddl, Hint},
@@ -24,6 +25,8 @@ use table::{
 };
 
 use super::{UtilityStatement, command::SchemaStatement, shared};
+use crate::session::protocol::outbox::Outbox;
+use crate::session::transaction::table_locks;
 use crate::session::{
     Session,
     host::evaluator::SessionEvaluator,
@@ -48,7 +51,7 @@ impl UtilityStatement for Maintenance {
 
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            self.alone.map_or(Ok(()), |what| session.check_top_level(what))?;
+            self.alone.map_or(Ok(()), |what| session.transaction.check_top_level(what, &session.backend))?;
             let (is_vacuum, was_in_vacuum) =
                 (matches!(self.tag, "VACUUM" | "ANALYZE"), session.transaction.routines.is_in_vacuum);
             if is_vacuum && was_in_vacuum {
@@ -61,7 +64,7 @@ impl UtilityStatement for Maintenance {
                 session.choose_cluster_index(target, self.index.as_deref()).await?;
             }
             for target in self.kept.iter().filter(|_| self.tag != CLUSTER) {
-                session.check_system_table(self, &target.table, &catalog);
+                check_system_table(&session.backend, &mut session.outbox, self, &target.table, &catalog);
             }
             session.transaction.routines.is_in_vacuum |= is_vacuum;
             let result = session.maintain_all(self, &catalog, single).await;
@@ -113,18 +116,6 @@ impl Session {
         self.schema_change(SchemaStatement::Ddl(&alter, CLUSTER), false).await.map(drop)
     }
 
-    /// Warns if `name` is a system table that the user may not maintain.
-    fn check_system_table(&mut self, statement: &Maintenance, name: &RelationName, catalog: &CatalogSnapshot) {
-        let is_shared = pg::relations::SHARED_TABLES.contains(&name.1.as_str());
-        let is_allowed = catalog.is_superuser()
-            || (!is_shared && catalog.check_owner(&Securable::database(&self.backend.database)).is_ok());
-        if !is_allowed && schema_of(catalog, name).as_deref() == Some(PG_CATALOG) {
-            let who = if is_shared { "superuser" } else { "superuser or database owner" };
-            let message = format!("skipping \"{}\" --- only {who} can {} it", name.1, statement.tag.to_lowercase());
-            self.notices.push(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
-        }
-    }
-
     /// Runs VACUUM, ANALYZE or CLUSTER on each of its tables. With `single`, each has a transaction of its own.
     async fn maintain_all(
         &mut self,
@@ -169,16 +160,20 @@ impl Session {
             }
             if catalog.check_owner(&Securable::database(&self.backend.database)).is_err() {
                 let message = format!("skipping \"{name}\" --- only table or database owner can {verb} it");
-                self.notices.push(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
+                self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
                 return Ok(false);
             }
         }
         let rewrites = statement.full || statement.tag == CLUSTER;
         let mode = if rewrites { Mode::AccessExclusive } else { Mode::ShareUpdateExclusive };
-        let ask = TableLockRequest { wait: !statement.skip_locked, ..self.ask(statement.tag) };
+        let ask = TableLockRequest { wait: !statement.skip_locked, ..self.settings.lock_request(statement.tag) };
         self.check_current(statement.tag)?;
         self.catalog.held().await?;
-        let locked = if self.is_own(table.id) { Ok(()) } else { self.lock_id((table.id, name), mode, &ask).await };
+        let locked = if table_locks::is_uncommitted(&self.catalog, table.id) {
+            Ok(())
+        } else {
+            self.lock_id((table.id, name), mode, &ask).await
+        };
         self.rebase();
         if rewrites && locked.is_ok() && self.snapshot().by_id(table.id).is_some_and(|now| now.shows_missing_values()) {
             self.change_descriptor(table.id, TableDescriptor::hide_missing_values)?;
@@ -202,7 +197,7 @@ impl Session {
         };
         if is_named {
             let message = format!("skipping {verb} of \"{name}\" --- {reason}");
-            self.notices.push(SqlError::notice(Severity::Warning, state, message));
+            self.outbox.add_notice(SqlError::notice(Severity::Warning, state, message));
         }
         Ok(false)
     }
@@ -259,7 +254,7 @@ impl Session {
                     let result = guard.run(statistics.analyze(table, &options, of_indexes)).await;
                     result?
                 };
-                self.notices.extend(warnings);
+                self.outbox.add_notices(warnings);
             }
         }
         self.finish_analysis(id, columns).await
@@ -288,4 +283,22 @@ fn schema_of(catalog: &CatalogSnapshot, (schema, name): &RelationName) -> Option
     let schemas: Vec<String> = schema.clone().map_or_else(|| searched.collect(), |schema| vec![schema]);
     let is_there = |schema: &String| catalog.has_relation(schema, name) || pg::relations::named(schema, name).is_some();
     schemas.into_iter().find(is_there)
+}
+
+/// Warns if `name` is a system table that the user may not maintain.
+fn check_system_table(
+    backend: &Backend,
+    outbox: &mut Outbox,
+    statement: &Maintenance,
+    name: &RelationName,
+    catalog: &CatalogSnapshot,
+) {
+    let is_shared = pg::relations::SHARED_TABLES.contains(&name.1.as_str());
+    let is_allowed =
+        catalog.is_superuser() || (!is_shared && catalog.check_owner(&Securable::database(&backend.database)).is_ok());
+    if !is_allowed && schema_of(catalog, name).as_deref() == Some(PG_CATALOG) {
+        let who = if is_shared { "superuser" } else { "superuser or database owner" };
+        let message = format!("skipping \"{}\" --- only {who} can {} it", name.1, statement.tag.to_lowercase());
+        outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
+    }
 }

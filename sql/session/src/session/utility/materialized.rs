@@ -140,8 +140,9 @@ impl Session {
         };
         // A deferred trigger would run as the user who commits.
         let has_deferred = self.open(false).is_ok_and(|open| open.deferred.lock().count() > deferred);
-        let filled = filled.and(if has_deferred { self.check_unrestricted("fire deferred trigger") } else { Ok(()) });
-        self.leave_frames(depth);
+        let filled =
+            filled.and(if has_deferred { self.settings.check_unrestricted("fire deferred trigger") } else { Ok(()) });
+        self.settings.leave_frames(depth);
         let is_own = |error: &SqlError| !concurrently && error.object.table.as_deref() == Some(table.name.as_str());
         filled.map_err(|error| if is_own(&error) { ddl::index::not_created(error) } else { error })?;
         self.set_protection(lifted)?;

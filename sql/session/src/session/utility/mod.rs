@@ -38,6 +38,7 @@ use super::{
     protocol::portal::RunningStatement,
     settings::{ROLE, SEED, SystemAssignment, log_settings::LogClass},
 };
+use crate::session::settings::identity;
 
 /// A utility statement (DDL, VACUUM and the like), which runs without the planner and the executor.
 pub trait UtilityStatement: fmt::Debug + Send + Sync {
@@ -147,7 +148,7 @@ impl UtilityStatement for pg::RoleStatement {
             {
                 let assignment = SystemAssignment::new(name, value.as_deref())?;
                 if let (super::settings::TEXT_SEARCH, Some(value)) = (assignment.name, value) {
-                    session.configuration(value)?;
+                    identity::text_search_configuration(&session.snapshot(), value)?;
                 }
                 session.gateway.check_cluster_version(assignment.feature().as_slice()).await?;
                 let checked = Self::SystemSetting { name: assignment.name.to_owned(), value: assignment.value };

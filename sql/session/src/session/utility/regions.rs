@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use catalog::{CatalogSnapshot, types::FormatSettings};
 use catalog::{
     Table,
     access::Securable,
     error::{Severity, SqlError, SqlResult, SqlState},
 };
 use ddl::table::{create_table, split_keys};
+use gateway::Gateway;
 use gateway::split::split_at;
 use pg::ddl::{CreateTable, Ddl};
 use sqlparser::ast::ObjectName;
@@ -19,6 +21,7 @@ use syntax::{
 };
 
 use super::command::SchemaStatement;
+use crate::session::protocol::outbox::Outbox;
 use crate::session::{Session, protocol::portal::RunningStatement, query::run::guarded};
 
 impl Session {
@@ -35,12 +38,12 @@ impl Session {
         }
         let table = match &split.target {
             Target::Create(create) => return self.create_split(create, split).await,
-            Target::Table { name, if_exists } => self.split_table(name, *if_exists)?,
-            Target::Index { name, if_exists } => self.table_of_index(name, *if_exists)?,
+            Target::Table { name, if_exists } => split_table(&self.snapshot(), &mut self.outbox, name, *if_exists)?,
+            Target::Index { name, if_exists } => table_of_index(&self.snapshot(), &mut self.outbox, name, *if_exists)?,
         };
         if let Some(table) = table {
             self.snapshot().check_owner(&Securable::table(&table))?;
-            let keys = self.borders(&table, split)?;
+            let keys = split_keys_of(&self.gateway, &self.settings.format, &mut self.outbox, &table, split)?;
             self.cut(keys).await?;
         }
         Ok(RunningStatement::done(tag))
@@ -50,7 +53,9 @@ impl Session {
     async fn create_split(&mut self, create: &CreateTable, split: &SplitStatement) -> SqlResult<RunningStatement> {
         // Validate the SPLIT clause before creating anything.
         let described = create_table::described(create, &self.snapshot())?;
-        self.env_and(|env| split_keys::keys(&described, None, &split.borders, env))?;
+        with_constant_env(&self.gateway, &self.settings.format, |env| {
+            split_keys::keys(&described, None, &split.borders, env)
+        })?;
         let is_there = |session: &Session| {
             let known = session.snapshot().table(&described.schema, &described.name).cloned();
             known.map(|table: Table| table.id)
@@ -61,10 +66,10 @@ impl Session {
         let snapshot = self.snapshot();
         match snapshot.table(&described.schema, &described.name).cloned() {
             Some(table) if before.is_none() => {
-                let keys = self.borders(&table, split)?;
+                let keys = split_keys_of(&self.gateway, &self.settings.format, &mut self.outbox, &table, split)?;
                 if let Err(error) = self.cut(keys).await {
                     let message = format!("the table was created and its regions were not split: {}", error.message);
-                    self.notices.push(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
+                    self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
                 }
             }
             // The table already existed, and IF NOT EXISTS has raised its notice.
@@ -73,54 +78,71 @@ impl Session {
         Ok(created)
     }
 
-    fn split_table(&mut self, name: &ObjectName, if_exists: bool) -> SqlResult<Option<Table>> {
-        let name = relation_name(name)?;
-        let snapshot = self.snapshot();
-        match snapshot.resolve(name.schema.as_deref(), &name.name) {
-            Ok(table) => Ok(Some(Arc::clone(table))),
-            Err(_) if if_exists => Ok(self.skipped(&name.name)),
-            Err(error) => Err(error),
-        }
-    }
-
-    fn table_of_index(&mut self, name: &ObjectName, if_exists: bool) -> SqlResult<Option<Table>> {
-        let name = relation_name(name)?;
-        let snapshot = self.snapshot();
-        match snapshot.table_of_index(name.schema.as_deref(), &name.name) {
-            Some(table) => Ok(Some(Arc::clone(table))),
-            None if if_exists => Ok(self.skipped(&name.name)),
-            None => {
-                let message = format!("index \"{}\" does not exist", name.name);
-                Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message))
-            }
-        }
-    }
-
-    fn skipped(&mut self, name: &str) -> Option<Table> {
-        let message = format!("relation \"{name}\" does not exist, skipping");
-        self.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
-        None
-    }
-
-    fn env_and<T>(&self, with: impl FnOnce(&Env<'_>) -> T) -> T {
-        let now_us = self.gateway.config().clock.wall_us() as i64;
-        with(&Env { row: &[], params: &[], now_us, settings: &self.settings.format })
-    }
-
-    fn borders(&mut self, table: &Table, split: &SplitStatement) -> SqlResult<Vec<Bytes>> {
-        let index = match &split.target {
-            Target::Index { name, .. } => Some(relation_name(name)?.name),
-            Target::Table { .. } | Target::Create(_) => None,
-        };
-        let found = self.env_and(|env| split_keys::keys(table, index.as_deref(), &split.borders, env))?;
-        if let Some(remark) = found.remark {
-            self.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, remark));
-        }
-        Ok(found.keys)
-    }
-
     /// Asks PD to split regions at `keys`, and waits until each key is a region boundary.
     async fn cut(&mut self, keys: Vec<Bytes>) -> SqlResult<()> {
         guarded(self, split_at(self.gateway.config().clone(), keys)).await
     }
+}
+
+fn with_constant_env<T>(gateway: &Gateway, format: &FormatSettings, with: impl FnOnce(&Env<'_>) -> T) -> T {
+    let now_us = gateway.config().clock.wall_us() as i64;
+    with(&Env { row: &[], params: &[], now_us, settings: format })
+}
+
+fn skip_missing(outbox: &mut Outbox, name: &str) -> Option<Table> {
+    let message = format!("relation \"{name}\" does not exist, skipping");
+    outbox.add_notice(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
+    None
+}
+
+fn split_table(
+    catalog: &CatalogSnapshot,
+    outbox: &mut Outbox,
+    name: &ObjectName,
+    if_exists: bool,
+) -> SqlResult<Option<Table>> {
+    let name = relation_name(name)?;
+
+    match catalog.resolve(name.schema.as_deref(), &name.name) {
+        Ok(table) => Ok(Some(Arc::clone(table))),
+        Err(_) if if_exists => Ok(skip_missing(outbox, &name.name)),
+        Err(error) => Err(error),
+    }
+}
+
+fn table_of_index(
+    catalog: &CatalogSnapshot,
+    outbox: &mut Outbox,
+    name: &ObjectName,
+    if_exists: bool,
+) -> SqlResult<Option<Table>> {
+    let name = relation_name(name)?;
+
+    match catalog.table_of_index(name.schema.as_deref(), &name.name) {
+        Some(table) => Ok(Some(Arc::clone(table))),
+        None if if_exists => Ok(skip_missing(outbox, &name.name)),
+        None => {
+            let message = format!("index \"{}\" does not exist", name.name);
+            Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message))
+        }
+    }
+}
+
+fn split_keys_of(
+    gateway: &Gateway,
+    format: &FormatSettings,
+    outbox: &mut Outbox,
+    table: &Table,
+    split: &SplitStatement,
+) -> SqlResult<Vec<Bytes>> {
+    let index = match &split.target {
+        Target::Index { name, .. } => Some(relation_name(name)?.name),
+        Target::Table { .. } | Target::Create(_) => None,
+    };
+    let found =
+        with_constant_env(gateway, format, |env| split_keys::keys(table, index.as_deref(), &split.borders, env))?;
+    if let Some(remark) = found.remark {
+        outbox.add_notice(SqlError::notice(Severity::Notice, SqlState::SUCCESS, remark));
+    }
+    Ok(found.keys)
 }

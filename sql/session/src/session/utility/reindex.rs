@@ -122,7 +122,7 @@ impl Session {
                 } else if table.relation_names().count() == 1 {
                     let what = if statement.concurrently { "that can be reindexed concurrently" } else { "to reindex" };
                     let message = format!("table \"{}\" has no indexes {what}", table.name);
-                    self.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
+                    self.outbox.add_notice(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
                 }
                 Ok(match table.index_id(&name.1).filter(|_| is_index) {
                     Some(index) => {
@@ -137,7 +137,11 @@ impl Session {
                 catalog.check_owner(&catalog.securable_schema(name)?)?;
                 if statement.concurrently && name == "pg_catalog" {
                     let message = "cannot reindex system catalogs concurrently, skipping all";
-                    self.notices.push(SqlError::notice(Severity::Warning, SqlState::FEATURE_NOT_SUPPORTED, message));
+                    self.outbox.add_notice(SqlError::notice(
+                        Severity::Warning,
+                        SqlState::FEATURE_NOT_SUPPORTED,
+                        message,
+                    ));
                 }
                 Ok(tables.filter(|table| table.schema == *name).map(whole).collect())
             }
@@ -175,11 +179,11 @@ impl Session {
                 Some(ids) if !ids.contains(&index.descriptor.id) => {}
                 _ if !concurrently => self.rebuild_in_transaction(target, index).await?,
                 _ if let Some(warning) = skip_warning(&target.table, index, indexes.is_some())? => {
-                    self.notices.push(warning)
+                    self.outbox.add_notice(warning)
                 }
                 _ => {
                     self.backend.begins_progress("REINDEX CONCURRENTLY", *id, index.descriptor.id);
-                    let (holder, ask) = (self.begun().await?, self.ask(TAG));
+                    let (holder, ask) = (self.begun().await?, self.settings.lock_request(TAG));
                     let (guard, evaluator) = (self.guard(), &SessionEvaluator::for_indexes(self, &target.table));
                     let built =
                         guard.run(Rebuild { target, index, evaluator }.concurrently(&gateway, &holder, &ask)).await;

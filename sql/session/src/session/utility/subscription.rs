@@ -25,6 +25,7 @@ use replication::{
 };
 
 use super::command::SchemaStatement;
+use crate::session::functions::origins;
 use crate::session::{Session, protocol::portal::RunningStatement, utility::UtilityStatement};
 
 /// How often DROP SUBSCRIPTION tries to take the origin, which a starting worker may get first.
@@ -65,14 +66,14 @@ impl Session {
         self.admit_change(SchemaStatement::Subscription(statement, None)).await?;
         let creates_slot = matches!(&statement.action, SubscriptionAction::Create { options, .. } if options.create_slot != Some(false));
         if creates_slot {
-            self.check_top_level("CREATE SUBSCRIPTION ... WITH (create_slot = true)")?;
+            self.transaction.check_top_level("CREATE SUBSCRIPTION ... WITH (create_slot = true)", &self.backend)?;
         }
         self.rebase();
         let object = match (changed(&self.snapshot(), statement), &statement.action) {
             (Err(error), SubscriptionAction::Drop { if_exists: true })
                 if error.sqlstate == SqlState::UNDEFINED_OBJECT =>
             {
-                self.notices.push(notice(Severity::Notice, format!("{}, skipping", error.message)));
+                self.outbox.add_notice(notice(Severity::Notice, format!("{}, skipping", error.message)));
                 return Ok(RunningStatement::done(statement.tag()));
             }
             (object, _) => object?,
@@ -90,7 +91,7 @@ impl Session {
         if matches!(statement.action, SubscriptionAction::Create { .. }) {
             let message = "tables were not subscribed, you will have to run ALTER SUBSCRIPTION ... REFRESH PUBLICATION \
                            to subscribe the tables";
-            self.notices.push(notice(Severity::Warning, message));
+            self.outbox.add_notice(notice(Severity::Warning, message));
         }
         Ok(done)
     }
@@ -105,11 +106,15 @@ impl Session {
             SubscriptionAction::Create { .. } | SubscriptionAction::SetConnection(_) => {
                 self.node.publishers().into_iter().try_for_each(|connector| connector.check(&own.connection))
             }
-            SubscriptionAction::Refresh(_) => self.check_top_level("ALTER SUBSCRIPTION ... REFRESH"),
-            SubscriptionAction::ChangePublications(..) if statement.fetches_tables().is_some() => {
-                self.check_top_level("ALTER SUBSCRIPTION with refresh")
+            SubscriptionAction::Refresh(_) => {
+                self.transaction.check_top_level("ALTER SUBSCRIPTION ... REFRESH", &self.backend)
             }
-            SubscriptionAction::Drop { .. } if own.slot_name.is_some() => self.check_top_level("DROP SUBSCRIPTION"),
+            SubscriptionAction::ChangePublications(..) if statement.fetches_tables().is_some() => {
+                self.transaction.check_top_level("ALTER SUBSCRIPTION with refresh", &self.backend)
+            }
+            SubscriptionAction::Drop { .. } if own.slot_name.is_some() => {
+                self.transaction.check_top_level("DROP SUBSCRIPTION", &self.backend)
+            }
             SubscriptionAction::Skip(_) if !self.snapshot().is_superuser() => {
                 Err(denied("must be superuser to skip transaction"))
             }
@@ -141,14 +146,15 @@ impl Session {
         if !missing.is_empty() && !matches!(statement.action, SubscriptionAction::Refresh(_)) {
             let (noun, verb) = if missing.len() == 1 { ("publication", "does") } else { ("publications", "do") };
             let message = format!("{noun} \"{}\" {verb} not exist on the publisher", missing.join("\", \""));
-            self.notices.push(SqlError::notice(Severity::Warning, SqlState::UNDEFINED_OBJECT, message));
+            self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::UNDEFINED_OBJECT, message));
         }
         let names = guard.run(publisher.tables(&own.publications)).await?;
         let tables = local_tables(&self.snapshot(), &names)?;
         let slot = own.slot_name.as_deref().filter(|_| creates_slot);
         if let Some(slot) = slot {
             guard.run(publisher.create_slot(slot)).await?;
-            self.notices.push(notice(Severity::Notice, format!("created replication slot \"{slot}\" on publisher")));
+            self.outbox
+                .add_notice(notice(Severity::Notice, format!("created replication slot \"{slot}\" on publisher")));
         }
         let done = self.schema_change(SchemaStatement::Subscription(statement, Some(&tables)), single).await;
         if let (Err(error), Some(slot)) = (&done, slot)
@@ -156,7 +162,7 @@ impl Session {
             && let Err(error) = guard.run(publisher.drop_slot(slot)).await
         {
             let message = format!("replication slot \"{slot}\" is left on the publisher: {}", error.message);
-            self.notices.push(notice(Severity::Warning, message));
+            self.outbox.add_notice(notice(Severity::Warning, message));
         }
         done
     }
@@ -187,8 +193,8 @@ impl Session {
         };
         let done = match guard.run(Box::pin(dropped)).await {
             Ok(()) => {
-                self.notices
-                    .push(notice(Severity::Notice, format!("dropped replication slot \"{slot}\" on publisher")));
+                self.outbox
+                    .add_notice(notice(Severity::Notice, format!("dropped replication slot \"{slot}\" on publisher")));
                 self.schema_change(SchemaStatement::Subscription(statement, None), single).await
             }
             Err(error) => Err(error),
@@ -232,7 +238,7 @@ impl Session {
 
     /// Implements `pg_stat_reset_subscription_stats`, for which NULL means all subscriptions.
     pub(crate) async fn reset_subscription_statistics(&mut self, oid: Option<&Datum>) -> SqlResult<()> {
-        self.check_execute(RESET_STATISTICS)?;
+        origins::check_execute(&self.snapshot(), RESET_STATISTICS)?;
         let oid = oid.and_then(Datum::as_i64);
         if oid == Some(0) {
             return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, "invalid subscription OID 0"));

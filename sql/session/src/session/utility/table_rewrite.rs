@@ -37,6 +37,7 @@ use planner::plan::{NodeKind, Plan, Scan, ScanColumn};
 
 use super::{command::SchemaStatement, dry_run::DryRun};
 use crate::session::Session;
+use crate::session::transaction::RoutineState;
 
 /// The oid of a table that is rewritten, and the reasons.
 type TableRewrite = (u32, i32);
@@ -97,6 +98,55 @@ fn has_same_changes(old: &CatalogChanges, new: &CatalogChanges) -> bool {
         && old_protections.eq(new_protections)
 }
 
+impl RoutineState {
+    /// Returns the notices that the dry run of the innermost command has already sent.
+    pub(crate) fn dry_run_notices(&self) -> &[SqlError] {
+        self.ddl_commands.last().map_or(&[], |frame| &frame.rewrites.dry_run.notices)
+    }
+
+    /// Returns the events of each command whose `table_rewrite` triggers are running, outermost first.
+    fn firing_rewrites(&self) -> impl Iterator<Item = &RewriteEvents> {
+        let frames = self.ddl_commands.iter();
+        frames.filter(|frame| frame.event == Some(DdlEvent::TableRewrite)).map(|frame| &frame.rewrites)
+    }
+
+    /// Returns the catalog that system tables and built-in functions describe. That is the session's `catalog`, except
+    /// that a `table_rewrite` trigger sees the new definitions of its command.
+    pub(crate) fn described_catalog(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
+        self.firing_rewrites().fold(catalog, |catalog, rewrites| {
+            let mut known = rewrites.catalogs.lock();
+            known.take_if(|[base, _]| !Arc::ptr_eq(base, &catalog));
+            let derive = || [Arc::clone(&catalog), Arc::new(rewrites.dry_run.applied_to(&catalog))];
+            Arc::clone(&known.get_or_insert_with(derive)[1])
+        })
+    }
+
+    /// Fails with 0A000 if a query of a `table_rewrite` trigger reads columns that the command changes, or writes a
+    /// table that the command may already have copied.
+    pub(crate) fn check_use_during_rewrite(&self, query: &CachedQuery, plan: &Plan) -> SqlResult<()> {
+        for rewrites in self.firing_rewrites() {
+            let altered = |id: u32| rewrites.dry_run.changes.put.iter().find(|table| table.id == id);
+            let refusal = |what: &str, table: &TableDescriptor| {
+                Err(SqlError::unsupported(format!("{what} \"{}\" in its table_rewrite trigger", table.name)))
+            };
+            for node in plan.nodes() {
+                if let NodeKind::Scan(scan) = &*node.kind
+                    && let Some(new) = altered(scan.table.id)
+                    && depends_on_definition(scan, new)
+                {
+                    return refusal("reading the changed columns of", new);
+                }
+            }
+            if rewrites.is_under_way
+                && let Some(table) = written_tables(query).into_iter().find_map(altered)
+            {
+                return refusal("writing", table);
+            }
+        }
+        Ok(())
+    }
+}
+
 impl Session {
     /// Finds the tables that a command rewrites, and fires the event of the first one. Before that, fails with any
     /// error of the command that does not depend on rows.
@@ -107,9 +157,10 @@ impl Session {
         };
         let Some((queue, dry_run)) = found else { return Ok(()) };
         dry_run.notices.iter().for_each(|notice| self.backend.notice(notice.clone()));
-        self.command_frame()?.rewrites = RewriteEvents { queue, dry_run, ..RewriteEvents::default() };
+        self.transaction.routines.command_frame()?.rewrites =
+            RewriteEvents { queue, dry_run, ..RewriteEvents::default() };
         self.fire_rewrites(1)?;
-        self.command_frame()?.rewrites.is_under_way = true;
+        self.transaction.routines.command_frame()?.rewrites.is_under_way = true;
         Ok(())
     }
 
@@ -157,7 +208,7 @@ impl Session {
     /// Fires the next `count` events of the innermost command, as far as it has any.
     fn fire_rewrites(&mut self, count: usize) -> SqlResult<()> {
         for _ in 0..count {
-            let rewrites = &mut self.command_frame()?.rewrites;
+            let rewrites = &mut self.transaction.routines.command_frame()?.rewrites;
             let Some(next) = rewrites.queue.pop_front() else { break };
             rewrites.current = next;
             self.call_triggers(DdlEvent::TableRewrite)?;
@@ -183,60 +234,8 @@ impl Session {
 
     /// Fires the events that are left after the command has run.
     pub(crate) fn fire_remaining_rewrites(&mut self) -> SqlResult<()> {
-        let rewrites = &mut self.command_frame()?.rewrites;
+        let rewrites = &mut self.transaction.routines.command_frame()?.rewrites;
         *rewrites = RewriteEvents { queue: std::mem::take(&mut rewrites.queue), ..RewriteEvents::default() };
         self.fire_rewrites(usize::MAX)
-    }
-
-    /// Removes those of the command's notices that its dry run has already sent. The first `earlier` are not its own.
-    pub(crate) fn drop_repeated_notices(&mut self, earlier: usize) {
-        let Some(frame) = self.transaction.routines.ddl_commands.last() else { return };
-        for sent in &frame.rewrites.dry_run.notices {
-            if let Some(at) = self.notices.iter().skip(earlier).position(|notice| notice == sent) {
-                self.notices.remove(earlier + at);
-            }
-        }
-    }
-
-    /// Returns the events of each command whose `table_rewrite` triggers are running, outermost first.
-    fn firing_rewrites(&self) -> impl Iterator<Item = &RewriteEvents> {
-        let frames = self.transaction.routines.ddl_commands.iter();
-        frames.filter(|frame| frame.event == Some(DdlEvent::TableRewrite)).map(|frame| &frame.rewrites)
-    }
-
-    /// Returns the catalog that system tables and built-in functions describe. That is the session's `catalog`, except
-    /// that a `table_rewrite` trigger sees the new definitions of its command.
-    pub(crate) fn described_catalog(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
-        self.firing_rewrites().fold(catalog, |catalog, rewrites| {
-            let mut known = rewrites.catalogs.lock();
-            known.take_if(|[base, _]| !Arc::ptr_eq(base, &catalog));
-            let derive = || [Arc::clone(&catalog), Arc::new(rewrites.dry_run.applied_to(&catalog))];
-            Arc::clone(&known.get_or_insert_with(derive)[1])
-        })
-    }
-
-    /// Fails with 0A000 if a query of a `table_rewrite` trigger reads columns that the command changes, or writes a
-    /// table that the command may already have copied.
-    pub(crate) fn check_use_during_rewrite(&self, query: &CachedQuery, plan: &Plan) -> SqlResult<()> {
-        for rewrites in self.firing_rewrites() {
-            let altered = |id: u32| rewrites.dry_run.changes.put.iter().find(|table| table.id == id);
-            let refusal = |what: &str, table: &TableDescriptor| {
-                Err(SqlError::unsupported(format!("{what} \"{}\" in its table_rewrite trigger", table.name)))
-            };
-            for node in plan.nodes() {
-                if let NodeKind::Scan(scan) = &*node.kind
-                    && let Some(new) = altered(scan.table.id)
-                    && depends_on_definition(scan, new)
-                {
-                    return refusal("reading the changed columns of", new);
-                }
-            }
-            if rewrites.is_under_way
-                && let Some(table) = written_tables(query).into_iter().find_map(altered)
-            {
-                return refusal("writing", table);
-            }
-        }
-        Ok(())
     }
 }

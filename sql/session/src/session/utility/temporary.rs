@@ -40,9 +40,10 @@ impl Session {
             emptied.clear();
         }
         if !dropped.is_empty() {
-            let (request, notices) = (cascading(dropped.iter().map(|table| table.address())), self.notices.len());
+            let (request, notices) =
+                (cascading(dropped.iter().map(|table| table.address())), self.outbox.notice_count());
             self.change_schema(SchemaStatement::Drop(&request), false).await?;
-            self.notices.truncate(notices);
+            self.outbox.truncate_notices(notices);
         }
         let now = self.snapshot();
         let left = Vec::from_iter(emptied.iter().filter_map(|table| now.by_id(table.id)));
@@ -66,7 +67,7 @@ impl Session {
         // Truncate as the superuser, because the tables may belong to different roles that the session has acted as.
         let depth = self.enter_frame(&[], Some(POSTGRES_OID))?;
         let changed = self.change_schema(SchemaStatement::Ddl(&statement, "ON COMMIT DELETE ROWS"), false).await;
-        self.leave_frames(depth);
+        self.settings.leave_frames(depth);
         changed.map(drop)
     }
 
@@ -74,16 +75,16 @@ impl Session {
     pub(crate) async fn drop_temporary(&mut self) {
         if self.has_temporary {
             // In a transaction block `has_temporary` stays set, because a ROLLBACK would bring the tables back.
-            self.has_temporary = self.in_block();
+            self.has_temporary = self.transaction.in_block();
             self.empty_schema(&self.temporary_schema()).await;
         }
     }
 
     async fn empty_schema(&mut self, schema: &str) {
-        let (catalog, single) = (self.snapshot(), !self.in_block());
+        let (catalog, single) = (self.snapshot(), !self.transaction.in_block());
         let members = catalog.members_of(schema).into_iter();
         let (request, notices) =
-            (cascading(members.flat_map(|id| catalog.addresses(id).unwrap_or_default())), self.notices.len());
+            (cascading(members.flat_map(|id| catalog.addresses(id).unwrap_or_default())), self.outbox.notice_count());
         if request.named.is_empty() {
             return;
         }
@@ -92,7 +93,7 @@ impl Session {
             tracing::warn!(schema, %error, "temporary objects could not be dropped");
         }
         self.transaction.open().into_iter().for_each(|open| open.read_only = was_read_only);
-        self.notices.truncate(notices);
+        self.outbox.truncate_notices(notices);
     }
 }
 

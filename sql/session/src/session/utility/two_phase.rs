@@ -29,7 +29,7 @@ impl UtilityStatement for PrepareTransaction {
     }
     fn run<'a>(&'a self, session: &'a mut Session, _: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            session.end_portals();
+            session.portals.close_unheld();
             session.end_transaction(false, false).await?;
             Err(SqlError::unsupported("PREPARE TRANSACTION"))
         })

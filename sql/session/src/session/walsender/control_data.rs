@@ -5,9 +5,11 @@ use catalog::{
     error::SqlResult,
     types::datetime::{DAY_US, POSTGRES_EPOCH_DAYS},
 };
+use gateway::Gateway;
 use pg::{Rows, Value};
 use replication::Lsn;
 
+use super::slots;
 use crate::session::Session;
 
 /// The cluster's timeline. A failover does not fork the history, so there is only one.
@@ -20,21 +22,15 @@ const CATALOG_VERSION: i32 = 202_209_061;
 const COUNTERS: usize = 11;
 
 impl Session {
-    /// Returns the cluster's id as a `bigint` that is not negative.
-    pub(super) fn system_identifier(&self) -> i64 {
-        let cluster: u64 = self.gateway.client_access().map_or(0, |access| access.cluster.0);
-        cluster.cast_signed() & i64::MAX
-    }
-
     /// Returns the row of `pg_control_system`.
     pub(crate) fn control_system(&self) -> Rows {
-        let identifier = Value::Int8(self.system_identifier());
+        let identifier = Value::Int8(system_identifier(&self.gateway));
         vec![vec![Value::Int4(CONTROL_VERSION), Value::Int4(CATALOG_VERSION), identifier, self.checkpoint_time()]]
     }
 
     /// Returns the row of `pg_control_checkpoint`. There is no log to redo, so the checkpoint is the present.
     pub(crate) async fn control_checkpoint(&mut self) -> SqlResult<Rows> {
-        let position = Lsn::at(self.closed_timestamp().await?).0.cast_signed();
+        let position = Lsn::at(slots::closed_timestamp(&self.gateway).await?).0.cast_signed();
         let (redo_wal_file, full_page_writes, logical_decoding) = (Value::Null, Value::Bool(true), Value::Bool(true));
         let mut row = vec![Value::Int8(position), Value::Int8(position), redo_wal_file];
         row.extend([Value::Int4(TIMELINE), Value::Int4(TIMELINE), full_page_writes, logical_decoding]);
@@ -46,4 +42,10 @@ impl Session {
     fn checkpoint_time(&self) -> Value {
         Value::TimestampTz(self.now_us() - i64::from(POSTGRES_EPOCH_DAYS) * DAY_US)
     }
+}
+
+/// Returns the cluster's id as a `bigint` that is not negative.
+pub(super) fn system_identifier(gateway: &Gateway) -> i64 {
+    let cluster: u64 = gateway.client_access().map_or(0, |access| access.cluster.0);
+    cluster.cast_signed() & i64::MAX
 }

@@ -108,7 +108,7 @@ impl SessionHost<'_> {
     pub(crate) fn slot_changes(&self, function: &str, arguments: &[Value]) -> SqlResult<Rows> {
         note_observation();
         let (request, mut session) = (ChangesRequest::new(arguments)?, self.session.borrow_mut());
-        let mut slot = self.guard.block_on(Box::pin(session.acquire_slot(request.slot)))??;
+        let mut slot = self.guard.block_on(Box::pin(session.slots().acquire_slot(request.slot)))??;
         let options = OutputOptions::parse(&request.options)?;
         if !function.ends_with("_binary_changes") {
             let message = format!(

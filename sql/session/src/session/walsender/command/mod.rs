@@ -5,6 +5,7 @@ mod grammar;
 use std::sync::Arc;
 
 use ::replication::{Lsn, OutputOptions};
+use catalog::types::FormatSettings;
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, PgType},
@@ -14,7 +15,10 @@ use gateway::thread;
 use table::write::Isolation;
 
 use self::grammar::{Command, NewSlot, SnapshotAction};
+use super::{control_data, slots};
 use super::{control_data::TIMELINE, sender::WalSender};
+use crate::session::transaction::OpenTransaction;
+use crate::session::transaction::snapshots;
 use crate::{
     field::Field,
     session::{RowBatch, RowShape, Session},
@@ -61,7 +65,7 @@ impl Session {
             Command::IdentifySystem => ("IDENTIFY_SYSTEM", guard.run(self.identify_system().boxed()).await?),
             Command::CreateSlot(slot) => ("CREATE_REPLICATION_SLOT", self.create_replication_slot(slot).boxed().await?),
             Command::DropSlot { slot, wait } => {
-                guard.run(self.drop_slot(&slot, wait).boxed()).await?;
+                guard.run(self.slots().drop_slot(&slot, wait).boxed()).await?;
                 ("DROP_REPLICATION_SLOT", CommandOutput::Nothing)
             }
             Command::Start { slot, start, options } => {
@@ -72,20 +76,23 @@ impl Session {
     }
 
     async fn identify_system(&mut self) -> SqlResult<CommandOutput> {
-        let position = Lsn::at(self.closed_timestamp().await?);
-        Ok(self.only_row(vec![
-            ("systemid", PgType::Text, Datum::text(self.system_identifier().to_string())),
-            ("timeline", PgType::Int4, Datum::Int4(TIMELINE)),
-            ("xlogpos", PgType::Text, Datum::text(position.to_string())),
-            ("dbname", PgType::Text, Datum::text(self.backend.database.name.clone())),
-        ]))
+        let position = Lsn::at(slots::closed_timestamp(&self.gateway).await?);
+        Ok(only_row(
+            &self.settings.format,
+            vec![
+                ("systemid", PgType::Text, Datum::text(control_data::system_identifier(&self.gateway).to_string())),
+                ("timeline", PgType::Int4, Datum::Int4(TIMELINE)),
+                ("xlogpos", PgType::Text, Datum::text(position.to_string())),
+                ("dbname", PgType::Text, Datum::text(self.backend.database.name.clone())),
+            ],
+        ))
     }
 
     async fn create_replication_slot(&mut self, slot: NewSlot) -> SqlResult<CommandOutput> {
-        self.check_snapshot_action(slot.snapshot)?;
-        let (position, ts) = self.create_slot(&slot.name, &slot.plugin, slot.is_temporary).await?;
+        check_snapshot_action(slot.snapshot, self.transaction.open())?;
+        let (position, ts) = self.slots().create_slot(&slot.name, &slot.plugin, slot.is_temporary).await?;
         let snapshot_name = match slot.snapshot {
-            SnapshotAction::Export => Datum::text(self.export_past_snapshot(ts)),
+            SnapshotAction::Export => Datum::text(snapshots::export_past_snapshot(&self.gateway, &self.backend, ts)),
             SnapshotAction::Use => {
                 let txn = self.gateway.client().begin_with_snapshot(ts).await?;
                 self.begin_with(&txn)?.unread = false;
@@ -94,34 +101,15 @@ impl Session {
             }
             SnapshotAction::Nothing => Datum::Null,
         };
-        Ok(self.only_row(vec![
-            ("slot_name", PgType::Text, Datum::text(slot.name)),
-            ("consistent_point", PgType::Text, Datum::text(position.to_string())),
-            ("snapshot_name", PgType::Text, snapshot_name),
-            ("output_plugin", PgType::Text, Datum::text(slot.plugin)),
-        ]))
-    }
-
-    /// Fails with 25001 or 25P01 unless the state of the transaction allows `action`.
-    fn check_snapshot_action(&mut self, action: SnapshotAction) -> SqlResult<()> {
-        let active = SqlState::ACTIVE_SQL_TRANSACTION;
-        let (state, rule) = match (action, self.transaction.open()) {
-            (SnapshotAction::Export, Some(_)) => (active, "'export') must not be called inside a transaction"),
-            (SnapshotAction::Use, None) => {
-                (SqlState::NO_ACTIVE_SQL_TRANSACTION, "'use') must be called inside a transaction")
-            }
-            (SnapshotAction::Use, Some(open)) if open.isolation != Isolation::RepeatableRead => {
-                (active, "'use') must be called in REPEATABLE READ isolation mode transaction")
-            }
-            (SnapshotAction::Use, Some(open)) if !open.savepoints.is_empty() => {
-                (active, "'use') must not be called in a subtransaction")
-            }
-            (SnapshotAction::Use, Some(open)) if open.txn.is_some() || open.pending.is_some() => {
-                (active, "'use') must be called before any query")
-            }
-            _ => return Ok(()),
-        };
-        Err(SqlError::new(state, format!("CREATE_REPLICATION_SLOT ... (SNAPSHOT {rule}")))
+        Ok(only_row(
+            &self.settings.format,
+            vec![
+                ("slot_name", PgType::Text, Datum::text(slot.name)),
+                ("consistent_point", PgType::Text, Datum::text(position.to_string())),
+                ("snapshot_name", PgType::Text, snapshot_name),
+                ("output_plugin", PgType::Text, Datum::text(slot.plugin)),
+            ],
+        ))
     }
 
     async fn start_replication(
@@ -130,25 +118,47 @@ impl Session {
         start: Lsn,
         options: &[(String, Option<String>)],
     ) -> SqlResult<CommandOutput> {
-        if self.in_block() {
+        if self.transaction.in_block() {
             let message = "START_REPLICATION cannot run inside a transaction block";
             return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
-        let slot = self.acquire_slot(slot).await?;
+        let slot = self.slots().acquire_slot(slot).await?;
         let options = OutputOptions::parse(options)?;
         let decoder = self.decoder(slot.begin_read(start, &options)?, options).await?;
-        let end_position = Lsn::at(self.closed_timestamp().await?);
+        let end_position = Lsn::at(slots::closed_timestamp(&self.gateway).await?);
         // On a thread of its own the connection would block while it reads from the client, and so stop sending.
         thread::leave().await;
         Ok(CommandOutput::Stream(Box::new(WalSender::new(self, slot, decoder, end_position))))
     }
+}
 
-    /// Builds a result of one row from the name, type and value of each column.
-    fn only_row(&self, columns: Vec<(&str, PgType, Datum)>) -> CommandOutput {
-        let fields = Vec::from_iter(columns.iter().map(|(name, pg_type, _)| Field::computed(*name, pg_type.plain())));
-        let types = fields.iter().map(|field| field.column_type).collect();
-        let shape = Arc::new(RowShape { types, settings: self.settings.format.clone() });
-        let values = columns.into_iter().map(|(.., value)| value).collect();
-        CommandOutput::Row(fields, RowBatch::from_datums(shape, 1, values))
-    }
+/// Fails with 25001 or 25P01 unless the state of the transaction allows `action`.
+fn check_snapshot_action(action: SnapshotAction, open: Option<&mut OpenTransaction>) -> SqlResult<()> {
+    let active = SqlState::ACTIVE_SQL_TRANSACTION;
+    let (state, rule) = match (action, open) {
+        (SnapshotAction::Export, Some(_)) => (active, "'export') must not be called inside a transaction"),
+        (SnapshotAction::Use, None) => {
+            (SqlState::NO_ACTIVE_SQL_TRANSACTION, "'use') must be called inside a transaction")
+        }
+        (SnapshotAction::Use, Some(open)) if open.isolation != Isolation::RepeatableRead => {
+            (active, "'use') must be called in REPEATABLE READ isolation mode transaction")
+        }
+        (SnapshotAction::Use, Some(open)) if !open.savepoints.is_empty() => {
+            (active, "'use') must not be called in a subtransaction")
+        }
+        (SnapshotAction::Use, Some(open)) if open.txn.is_some() || open.pending.is_some() => {
+            (active, "'use') must be called before any query")
+        }
+        _ => return Ok(()),
+    };
+    Err(SqlError::new(state, format!("CREATE_REPLICATION_SLOT ... (SNAPSHOT {rule}")))
+}
+
+/// Builds a result of one row from the name, type and value of each column.
+fn only_row(format: &FormatSettings, columns: Vec<(&str, PgType, Datum)>) -> CommandOutput {
+    let fields = Vec::from_iter(columns.iter().map(|(name, pg_type, _)| Field::computed(*name, pg_type.plain())));
+    let types = fields.iter().map(|field| field.column_type).collect();
+    let shape = Arc::new(RowShape { types, settings: format.clone() });
+    let values = columns.into_iter().map(|(.., value)| value).collect();
+    CommandOutput::Row(fields, RowBatch::from_datums(shape, 1, values))
 }

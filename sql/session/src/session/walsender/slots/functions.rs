@@ -16,32 +16,36 @@ use replication::{
 };
 use system::cluster;
 
+use super::SlotAccess;
 use super::unusable;
-use crate::session::Session;
 
 fn lsn_value(position: Lsn) -> Value {
     Value::Int8(position.0.cast_signed())
 }
 
-/// Returns whether [`Session::slot_function`] implements the function `name`.
+/// Returns whether [`SlotAccess::slot_function`] implements the function `name`.
 pub(crate) fn is_function(name: &str) -> bool {
     matches!(name, "pg_drop_replication_slot" | "pg_stat_reset_replication_slot") || name.starts_with("pg_current_wal_")
 }
 
-impl Session {
+impl SlotAccess {
     /// Runs a function that returns one value. `pg_current_wal_lsn` and its kin lie after all finished commits.
-    pub(crate) async fn slot_function(&mut self, function: &str, arguments: &[Datum]) -> SqlResult<Datum> {
+    pub(crate) async fn slot_function(&self, function: &str, arguments: &[Datum]) -> SqlResult<Datum> {
         let name = if let Some(Datum::Text(name)) = arguments.first() { Some(name.as_str()) } else { None };
         match function {
             "pg_drop_replication_slot" => self.drop_slot(name.unwrap_or_default(), false).await?,
             "pg_stat_reset_replication_slot" => self.reset_slot_statistics(name).await?,
-            _ => return Ok(Datum::Other(Lsn::at(self.closed_timestamp().await?).0.to_be_bytes().to_vec().into())),
+            _ => {
+                return Ok(Datum::Other(
+                    Lsn::at(super::closed_timestamp(&self.gateway).await?).0.to_be_bytes().to_vec().into(),
+                ));
+            }
         }
         Ok(Datum::text(""))
     }
 
     /// Runs one of [`pg::SLOT_FUNCTIONS`]. One that shows a system view returns the rows of that view.
-    pub(crate) async fn slot_records(&mut self, function: &str, arguments: &[Value]) -> SqlResult<Rows> {
+    pub(crate) async fn slot_records(&self, function: &str, arguments: &[Value]) -> SqlResult<Rows> {
         let text = |at: usize| arguments.get(at).and_then(Value::as_str);
         let flag = |at: usize| arguments.get(at).map(|value| *value == Value::Bool(true));
         let name = text(0).unwrap_or_default();
@@ -71,8 +75,8 @@ impl Session {
 
     /// Implements `pg_stat_reset_replication_slot`, which resets all slots without a name. Fails with 22023 for an
     /// unknown slot.
-    async fn reset_slot_statistics(&mut self, name: Option<&str>) -> SqlResult<()> {
-        if !self.snapshot().is_superuser() {
+    async fn reset_slot_statistics(&self, name: Option<&str>) -> SqlResult<()> {
+        if !self.snapshot.is_superuser() {
             return Err(denied("permission denied for function pg_stat_reset_replication_slot"));
         }
         let (client, now_us) = (self.gateway.client().clone(), self.gateway.now_us());
@@ -90,13 +94,13 @@ impl Session {
         Ok(())
     }
 
-    async fn view_rows(&mut self, view: View) -> SqlResult<Rows> {
-        let catalog = self.snapshot();
-        Ok(cluster::fetch(view, self.gateway.client(), &catalog).await?.into_rows())
+    async fn view_rows(&self, view: View) -> SqlResult<Rows> {
+        let catalog = &self.snapshot;
+        Ok(cluster::fetch(view, self.gateway.client(), catalog).await?.into_rows())
     }
 
     /// Returns a slot's row of `pg_stat_replication_slots`, which has zeros for an unknown slot.
-    async fn slot_statistics(&mut self, name: &str) -> SqlResult<Rows> {
+    async fn slot_statistics(&self, name: &str) -> SqlResult<Rows> {
         let all = slots::statuses(self.gateway.client(), &self.catalog.current()).await?;
         let slot = all.into_iter().find(|slot| slot.name == name).map(|slot| slot.record);
         let mut rows = SystemTable::of(PG_CATALOG, "pg_stat_replication_slots");
@@ -105,7 +109,7 @@ impl Session {
     }
 
     /// Creates a slot at the position of `source`, and returns that position.
-    async fn copy_slot(&mut self, source: &str, name: &str, temporary: Option<bool>, plugin: &str) -> SqlResult<Lsn> {
+    async fn copy_slot(&self, source: &str, name: &str, temporary: Option<bool>, plugin: &str) -> SqlResult<Lsn> {
         self.check_slot_privilege()?;
         let all = slots::statuses(self.gateway.client(), &self.catalog.current()).await?;
         let status = all.into_iter().find(|slot| slot.name == source).ok_or_else(|| slots::missing(source))?;
@@ -119,13 +123,13 @@ impl Session {
     }
 
     /// Moves a slot forward to `target`, or to the present if that is earlier. Returns the slot's new position.
-    async fn advance_slot(&mut self, name: &str, target: Lsn) -> SqlResult<Lsn> {
+    async fn advance_slot(&self, name: &str, target: Lsn) -> SqlResult<Lsn> {
         self.check_slot_privilege()?;
         if target == Lsn(0) {
             return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, "invalid target WAL LSN"));
         }
         let mut guard = self.acquire_slot(name).await?;
-        let (target, minimum) = (target.min(Lsn::at(self.closed_timestamp().await?)), guard.confirmed());
+        let (target, minimum) = (target.min(Lsn::at(super::closed_timestamp(&self.gateway).await?)), guard.confirmed());
         if target < minimum {
             return Err(unusable(format!("cannot advance replication slot to {target}, minimum is {minimum}")));
         }

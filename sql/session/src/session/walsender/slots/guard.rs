@@ -25,8 +25,8 @@ use replication::{
     },
 };
 
+use super::SlotAccess;
 use super::{check_valid, in_use};
-use crate::session::Session;
 
 /// How often a reader checks that its slot is still valid and its own.
 const VERIFY_PAUSE: Duration = Duration::from_secs(2);
@@ -77,9 +77,9 @@ struct AcquisitionState {
 }
 
 impl SlotGuard {
-    pub(super) fn new(session: &Session, slot: Slot, claim: SlotClaim) -> SlotGuard {
-        let (config, catalog) = (session.gateway.config().clone(), Arc::clone(&session.catalog));
-        let (backend, verified) = (Arc::clone(&session.backend), config.clock.now());
+    pub(super) fn new(access: &SlotAccess, slot: Slot, claim: SlotClaim) -> SlotGuard {
+        let (config, catalog) = (access.gateway.config().clone(), Arc::clone(&access.catalog));
+        let (backend, verified) = (Arc::clone(&access.backend), config.clock.now());
         let state = Mutex::new(AcquisitionState {
             confirmed: slot.start(),
             verified,

@@ -5,14 +5,17 @@ mod guard;
 
 use std::{sync::Arc, time::Duration};
 
+use catalog::{CatalogSnapshot, LeasedCatalog};
 use catalog::{
     access::denied,
     error::{SqlError, SqlResult, SqlState},
 };
 use gateway::backend::SlotClaim;
+use gateway::{Gateway, backend::Backend, cancel::StatementGuard, table_locks::TableLockRequest};
+use kv::Txn;
 use proto::{Timestamp, version::Feature};
 use replication::{
-    Lsn, closed_timestamp, slots,
+    Lsn, slots,
     slots::{
         PLUGIN, maintenance,
         presence::{Presence, Sessions},
@@ -56,32 +59,56 @@ fn check_valid(slot: &Slot) -> SqlResult<()> {
         .with_hint("Drop the slot, create it again, and copy the tables anew."))
 }
 
+/// A session's access to replication slots, for one command or function call.
+pub(crate) struct SlotAccess {
+    gateway: Arc<Gateway>,
+    backend: Arc<Backend>,
+    catalog: Arc<LeasedCatalog>,
+    /// The catalog as the session sees it, with its user.
+    snapshot: Arc<CatalogSnapshot>,
+    guard: StatementGuard,
+    lock_request: TableLockRequest,
+    /// The session's KV transaction, if it has begun.
+    txn: Option<Txn>,
+    has_schema_changes: bool,
+}
+
 impl Session {
+    pub(crate) fn slots(&mut self) -> SlotAccess {
+        let open = self.transaction.open();
+        SlotAccess {
+            has_schema_changes: open.as_ref().is_some_and(|open| open.pending.is_some()),
+            txn: open.and_then(|open| open.txn.clone()),
+            gateway: Arc::clone(&self.gateway),
+            backend: Arc::clone(&self.backend),
+            catalog: Arc::clone(&self.catalog),
+            snapshot: self.snapshot(),
+            guard: self.guard(),
+            lock_request: self.settings.lock_request("creating a replication slot"),
+        }
+    }
+}
+
+impl SlotAccess {
     /// Creates a logical slot in the session's database. Returns its consistent point, and the timestamp of the snapshot
     /// that sees exactly the commits before that point. First waits for the current writers in the database.
     ///
     /// Fails with 42501 without the privilege, 42602 for a bad name, 42710 if the name is taken, 53400 if there are too
     /// many slots, 25001 after a write in the transaction, and 0A000 for a plugin other than `pgoutput`.
-    pub(crate) async fn create_slot(
-        &mut self,
-        name: &str,
-        plugin: &str,
-        temporary: bool,
-    ) -> SqlResult<(Lsn, Timestamp)> {
+    pub(crate) async fn create_slot(&self, name: &str, plugin: &str, temporary: bool) -> SqlResult<(Lsn, Timestamp)> {
         self.check_new_slot(name, plugin)?;
         // A running transaction may have written a table before it was published. No stream has such writes, so they
         // must be in the snapshot.
-        let (gateway, txn) = (Arc::clone(&self.gateway), self.transaction.open().and_then(|open| open.txn.clone()));
-        let (waiter, ask) = ((self.backend.pid, txn.as_ref()), self.ask("creating a replication slot"));
-        self.guard().run(Box::pin(gateway.writers_of_database_ended(self.backend.database.id, waiter, &ask))).await?;
-        let snapshot = self.closed_timestamp().await?;
+        let (database, waiter) = (self.backend.database.id, (self.backend.pid, self.txn.as_ref()));
+        self.guard.run(Box::pin(self.gateway.writers_of_database_ended(database, waiter, &self.lock_request))).await?;
+        let snapshot = closed_timestamp(&self.gateway).await?;
         self.store_slot(name, temporary, Slot { confirmed: Lsn::at(snapshot).0, ..Slot::default() }).await?;
         Ok((Lsn::at(snapshot), snapshot))
     }
 
     /// Drops a slot of any database. Fails with 42704 if it does not exist, and with 55006 if another session has it,
     /// unless `wait` is set.
-    pub(crate) async fn drop_slot(&mut self, name: &str, wait: bool) -> SqlResult<()> {
+    pub(crate) async fn drop_slot(&self, name: &str, wait: bool) -> SqlResult<()> {
         let (slot, _claim) = self.take_slot(name, wait).await?;
         if !slots::remove(self.gateway.client(), &slot).await? {
             return Err(SqlError::serialization("Another session has taken the replication slot over."));
@@ -92,7 +119,7 @@ impl Session {
 
     /// Takes a slot for reading. Fails with 42704 if it does not exist, 55006 if another session on any node has it, and
     /// 55000 if it is invalid or belongs to another database.
-    pub(crate) async fn acquire_slot(&mut self, name: &str) -> SqlResult<SlotGuard> {
+    pub(crate) async fn acquire_slot(&self, name: &str) -> SqlResult<SlotGuard> {
         let (slot, claim) = self.take_slot(name, false).await?;
         if slot.database != self.backend.database.id {
             return Err(unusable(format!("replication slot \"{name}\" was not created in this database")));
@@ -102,7 +129,7 @@ impl Session {
     }
 
     /// Fails with 55006 if a session has a slot of the database `name`. Its other slots end with the database.
-    pub(crate) async fn check_no_active_slots(&mut self, name: &str) -> SqlResult<()> {
+    pub(crate) async fn check_no_active_slots(&self, name: &str) -> SqlResult<()> {
         let all = slots::statuses(self.gateway.client(), &self.catalog.current()).await?;
         let detail = match all.iter().filter(|slot| slot.database == name && slot.active_pid.is_some()).count() {
             0 => return Ok(()),
@@ -114,16 +141,11 @@ impl Session {
     }
 
     fn check_slot_privilege(&self) -> SqlResult<()> {
-        let catalog = self.snapshot();
+        let catalog = &self.snapshot;
         match catalog.roles().by_oid(catalog.user()) {
             Some(role) if role.superuser || role.replication => Ok(()),
             _ => Err(denied("must be superuser or replication role to use replication slots")),
         }
-    }
-
-    pub(super) fn closed_timestamp(&self) -> impl Future<Output = SqlResult<Timestamp>> + Send + use<> {
-        let (client, clock) = (self.gateway.client().clone(), Arc::clone(&self.gateway.config().clock));
-        async move { closed_timestamp(&client, &*clock).await }
     }
 
     /// Returns this session as the holder of a slot, from the timestamp `now` on.
@@ -132,16 +154,14 @@ impl Session {
         Holder { store, gateway: self.gateway.id(), pid: self.backend.pid, acquisition: now.0 }
     }
 
-    fn check_new_slot(&mut self, name: &str, plugin: &str) -> SqlResult<()> {
+    fn check_new_slot(&self, name: &str, plugin: &str) -> SqlResult<()> {
         self.check_slot_privilege()?;
         check_name(name)?;
         if plugin != PLUGIN {
             let hint = format!("The only output plugin is {PLUGIN}.");
             return Err(SqlError::unsupported(format!("the output plugin \"{plugin}\"")).with_hint(hint));
         }
-        if let Some(open) = self.transaction.open()
-            && (open.pending.is_some() || open.txn.as_ref().is_some_and(|txn| txn.write_count() > 0))
-        {
+        if self.has_schema_changes || self.txn.as_ref().is_some_and(|txn| txn.write_count() > 0) {
             let message = "cannot create logical replication slot in transaction that has performed writes";
             return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
@@ -149,7 +169,7 @@ impl Session {
     }
 
     /// Stores a new slot with the positions of `source`.
-    async fn store_slot(&mut self, name: &str, is_temporary: bool, source: Slot) -> SqlResult<()> {
+    async fn store_slot(&self, name: &str, is_temporary: bool, source: Slot) -> SqlResult<()> {
         self.gateway.check_cluster_version(&[Feature::LogicalReplication]).await?;
         let client = self.gateway.client().clone();
         maintenance::purge(&client, &self.catalog.current()).await?;
@@ -173,7 +193,7 @@ impl Session {
     }
 
     /// Makes this session the holder of a slot, whether that is valid or not. With `wait`, waits until it is free.
-    async fn take_slot(&mut self, name: &str, wait: bool) -> SqlResult<(Slot, SlotClaim)> {
+    async fn take_slot(&self, name: &str, wait: bool) -> SqlResult<(Slot, SlotClaim)> {
         self.check_slot_privilege()?;
         check_name(name).map_err(|_| slots::missing(name))?;
         let (client, clock) = (self.gateway.client().clone(), Arc::clone(&self.gateway.config().clock));
@@ -220,4 +240,9 @@ impl Session {
             self.backend.cancel.check()?;
         }
     }
+}
+
+pub(super) fn closed_timestamp(gateway: &Gateway) -> impl Future<Output = SqlResult<Timestamp>> + Send + use<> {
+    let (client, clock) = (gateway.client().clone(), Arc::clone(&gateway.config().clock));
+    async move { replication::closed_timestamp(&client, &*clock).await }
 }

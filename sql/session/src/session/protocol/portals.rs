@@ -1,0 +1,175 @@
+//! A session's portals and cursors by name, and the rules for how long they live.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    types::Format,
+};
+use executor::plan_cache::CachedQuery;
+use pg::Value;
+use syntax::Command;
+
+use super::portal::{HoldState, Portal, Progress, check_count};
+use crate::session::{cursor::no_cursor, query::query_portal::QueryRows};
+
+/// The portals of the extended protocol and the cursors, which share one name space. `""` is the unnamed portal.
+///
+/// A portal is taken out while it runs, because it needs the whole session.
+#[derive(Default)]
+pub(crate) struct Portals(BTreeMap<String, Portal>);
+
+impl Portals {
+    pub fn get(&self, name: &str) -> Option<&Portal> {
+        self.0.get(name)
+    }
+
+    pub fn get_mut(&mut self, name: &str) -> Option<&mut Portal> {
+        self.0.get_mut(name)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&String, &Portal)> {
+        self.0.iter()
+    }
+
+    /// Stores a portal whose name is known to be free, or that was taken out to run.
+    pub fn insert(&mut self, name: String, portal: Portal) {
+        self.0.insert(name, portal);
+    }
+
+    pub fn remove(&mut self, name: &str) -> Option<Portal> {
+        self.0.remove(name)
+    }
+
+    pub fn remove_entry(&mut self, name: &str) -> Option<(String, Portal)> {
+        self.0.remove_entry(name)
+    }
+
+    pub fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    /// Stores the portal of a Bind message, which replaces only the unnamed one. Fails with 42P03 or 53400.
+    pub fn bind(&mut self, name: &str, portal: Portal) -> SqlResult<()> {
+        if !name.is_empty() {
+            self.check_new_name(name)?;
+        }
+        self.0.insert(name.to_owned(), portal);
+        Ok(())
+    }
+
+    /// Generates an unused name for an unnamed cursor. `counter` is the number in the last such name.
+    pub fn new_cursor_name(&self, counter: &mut u64) -> String {
+        loop {
+            *counter += 1;
+            let name = format!("<unnamed portal {counter}>");
+            if !self.0.contains_key(&name) {
+                return name;
+            }
+        }
+    }
+
+    /// Returns the name of a portal that passes `filter`, and whose query has not run to its end.
+    pub fn find_running(&mut self, filter: impl Fn(&Portal) -> bool) -> Option<String> {
+        let mut candidates = self.0.iter_mut().filter(|(_, portal)| filter(portal));
+        candidates.find_map(|(name, portal)| portal.query_rows()?.running.as_ref().map(|_| name.clone()))
+    }
+
+    /// Marks the WITH HOLD cursors of the committing transaction, whose remaining rows have been stored.
+    pub fn mark_stored(&mut self) {
+        for portal in self.0.values_mut() {
+            if portal.hold == HoldState::Wanted && !matches!(portal.progress, Progress::Failed) {
+                (portal.hold, portal.savepoints) = (HoldState::Stored, 0);
+                if let Some(source) = portal.query_rows() {
+                    source.rows.hold();
+                    source.scan = None;
+                }
+            }
+        }
+    }
+
+    /// Closes the portals that do not outlive a commit.
+    pub fn close_before_commit(&mut self) {
+        self.0.retain(|_, portal| matches!(portal.hold, HoldState::Stored | HoldState::Done));
+    }
+
+    /// Hands the portals that were started after the savepoint at this position over to the enclosing level.
+    pub fn release(&mut self, savepoint: usize) {
+        self.0.values_mut().for_each(|portal| portal.savepoints = portal.savepoints.min(savepoint));
+    }
+
+    /// Closes the portals that were started after the savepoint at this position, and those that the rollback breaks.
+    pub fn roll_back_to(&mut self, savepoint: usize, is_broken: impl Fn(&Portal) -> bool) {
+        self.0.retain(|_, portal| portal.savepoints <= savepoint && !is_broken(portal));
+    }
+
+    /// Runs CLOSE ALL. Fails like [`Self::close_cursor`].
+    pub fn close_all_cursors(&mut self) -> SqlResult<()> {
+        Vec::from_iter(self.0.keys().cloned()).iter().try_for_each(|name| self.close_cursor(name))
+    }
+
+    pub fn check_new_name(&self, name: &str) -> SqlResult<()> {
+        if self.0.contains_key(name) {
+            return Err(SqlError::new(SqlState::DUPLICATE_CURSOR, format!("cursor \"{name}\" already exists")));
+        }
+        check_count(self.0.len(), "portals")
+    }
+
+    /// Pins or unpins the cursor of a PL/pgSQL FOR loop. A pinned cursor cannot be closed, and survives a COMMIT.
+    pub fn pin_cursor(&mut self, name: &str, is_pinned: bool) {
+        if let Some(Portal { cursor: Some(cursor), hold, .. }) = self.0.get_mut(name) {
+            (cursor.is_pinned, *hold) = (is_pinned, if is_pinned { HoldState::Wanted } else { HoldState::No });
+        }
+    }
+
+    /// Returns a cursor's query, or 34000 if there is no such cursor.
+    pub fn cursor_query(&self, name: &str) -> SqlResult<Arc<CachedQuery>> {
+        self.0.get(name).and_then(|portal| portal.plan.queries().last().cloned()).ok_or_else(|| no_cursor(name))
+    }
+
+    /// Returns the result formats of a simple-protocol statement: binary for FETCH from a BINARY cursor, and otherwise
+    /// an empty list, which means text.
+    pub fn simple_formats(&self, command: &Command) -> Vec<Format> {
+        let Command::Fetch(fetch) = command else { return Vec::new() };
+        let cursor = self.0.get(&fetch.name).and_then(|portal| portal.cursor);
+        Vec::from_iter(cursor.filter(|cursor| cursor.is_binary).map(|_| Format::Binary))
+    }
+
+    /// Closes a cursor. Fails with 34000 if it does not exist, and with 24000 if a PL/pgSQL FOR loop is reading it.
+    pub fn close_cursor(&mut self, name: &str) -> SqlResult<()> {
+        if self.0.get(name).and_then(|portal| portal.cursor).is_some_and(|cursor| cursor.is_pinned) {
+            return Err(SqlError::new(SqlState("24000"), format!("cannot drop pinned portal \"{name}\"")));
+        }
+        self.0.remove(name).map(drop).ok_or_else(|| no_cursor(name))
+    }
+
+    /// Closes all portals and cursors, except the WITH HOLD cursors of earlier transactions.
+    pub fn close_unheld(&mut self) {
+        self.0.retain(|_, portal| portal.hold == HoldState::Done);
+    }
+
+    /// Closes the cursors at the end of a transaction. WITH HOLD cursors survive a commit. The cursor of a running
+    /// PL/pgSQL FOR loop survives a rollback too.
+    pub fn end_transaction(&mut self, committed: bool) {
+        self.0.retain(|_, portal| {
+            let Some(cursor) = portal.cursor else { return true };
+            if portal.hold == HoldState::Stored && (committed || cursor.is_pinned) {
+                portal.hold = HoldState::Done;
+            }
+            portal.hold == HoldState::Done
+        });
+    }
+
+    /// Moves a cursor to its next row if that is stored, and replaces `row` by it. Returns `false`, and does nothing,
+    /// in every other case.
+    pub fn next_stored_row(&mut self, name: &str, row: &mut Vec<Value>) -> SqlResult<bool> {
+        let source = self.0.get_mut(name).and_then(Portal::query_rows);
+        let Some(QueryRows { query, rows, .. }) = source.filter(|it| it.rows.position() < it.rows.count()) else {
+            return Ok(false);
+        };
+        rows.move_to(rows.position() + 1)?;
+        rows.current(row)?;
+        rows.set_address(row.drain(query.column_types.len().min(row.len())..));
+        Ok(true)
+    }
+}

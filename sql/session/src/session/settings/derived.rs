@@ -1,0 +1,35 @@
+//! The options and formats that a statement derives from the session's settings.
+
+use std::sync::Arc;
+
+use catalog::CatalogSnapshot;
+use gateway::table_locks::TableLockRequest;
+use table::write::locking;
+
+use super::Settings;
+use crate::{
+    plan::{CacheScope, StatementPlan},
+    session::RowShape,
+};
+
+impl Settings {
+    /// Returns the session state that determines which cached statements this session may use.
+    pub(crate) fn cache_scope<'a>(&'a self, catalog: &'a Arc<CatalogSnapshot>) -> CacheScope<'a> {
+        CacheScope { catalog, settings_key: &self.analysis_key, format: &self.format }
+    }
+
+    /// Returns `shape` with the session's current format settings, for the remaining rows of a result.
+    pub(crate) fn with_present_formats(&self, shape: &RowShape) -> Arc<RowShape> {
+        Arc::new(RowShape { types: shape.types.clone(), settings: self.format.clone() })
+    }
+
+    pub(crate) fn row_shape(&self, plan: &StatementPlan) -> Arc<RowShape> {
+        let types = plan.fields.iter().flat_map(|fields| fields.iter()).map(|field| field.column_type).collect();
+        Arc::new(RowShape { types, settings: self.format.clone() })
+    }
+
+    /// Returns the options with which the statement `sql` requests table locks.
+    pub(crate) fn lock_request(&self, sql: &str) -> TableLockRequest {
+        TableLockRequest { wait: true, timeout: self.typed.lock_timeout, label: locking::label(sql) }
+    }
+}
