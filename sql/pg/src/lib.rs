@@ -106,15 +106,16 @@ pub use functions::{
     interrupt, operators, overrides, partition_tree,
 };
 pub use parse::{
-    copy,
+    control, copy,
     copy::Copy,
     cursor,
     cursor::{CursorMotion, DeclareCursor, Fetch},
     inner,
-    inner::{Explain, Inner, Prepare},
+    inner::{Execute, Explain, Inner, Prepare},
     lexemes, maintenance, parsed,
     parsed::{Kind, ParsedStatement, TableName, WriteKind, column_name, first_parameter, parse, quoted},
     settings,
+    subject::Subject,
 };
 pub use partition::{hierarchy, partition_bounds, router::PartitionRouter};
 pub use query::{

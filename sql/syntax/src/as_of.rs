@@ -40,7 +40,7 @@ pub enum AsOfTime {
 pub type Clause = (AsOfTime, Span);
 
 /// Returns whether `sql` may contain AS OF SYSTEM TIME. This cheap test can give false positives.
-pub fn may_look_back(sql: &str) -> bool {
+pub fn may_have_clause(sql: &str) -> bool {
     sql.as_bytes().windows(6).any(|word| word.eq_ignore_ascii_case(b"system"))
 }
 
@@ -73,7 +73,7 @@ pub fn take(tokens: Vec<TokenWithSpan>) -> SqlResult<(Vec<TokenWithSpan>, Option
 }
 
 /// Returns `sql` with its AS OF SYSTEM TIME clause replaced by blanks, so that error positions stay the same.
-pub fn left_out(sql: &str, clause: Span) -> String {
+pub fn without_clause(sql: &str, clause: Span) -> String {
     let at = |place: Location| characters(sql, place.line as usize, place.column as usize).unwrap_or(1) as usize;
     let place = at(clause.start)..at(clause.end);
     sql.chars().zip(1..).map(|(letter, at)| if place.contains(&at) { ' ' } else { letter }).collect()

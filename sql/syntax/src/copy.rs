@@ -90,8 +90,8 @@ impl Columns {
 }
 
 /// Parses a COPY statement. Fails with 0A000 for files and programs of the server.
-pub fn parse(sql: &str) -> SqlResult<CopyStatement> {
-    let what = pg::Copy::parse(sql).map_err(|error| SqlError::located(pg::pg15::worded(error), sql))?;
+pub(crate) fn read(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<CopyStatement> {
+    let what = pg::Copy::of(parsed, sql).map_err(|error| SqlError::located(pg::pg15::worded(error), sql))?;
     if what.on_server {
         return Err(SqlError::unsupported("COPY with a file or program of the server")
             .with_hint("COPY … FROM STDIN and TO STDOUT, and \\copy of psql, use files of the client."));
@@ -313,6 +313,11 @@ fn encoding(option: &RawCopyOption) -> SqlResult<Encoding> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn parse(sql: &str) -> SqlResult<CopyStatement> {
+        let crate::Command::Copy(copy) = crate::parse_one(sql)? else { panic!("no COPY") };
+        Ok(std::sync::Arc::unwrap_or_clone(copy))
+    }
 
     fn refusal(sql: &str) -> (&'static str, String) {
         let error = parse(sql).unwrap_err();

@@ -13,12 +13,12 @@ pub struct DeclareStatement {
     pub query: Command,
 }
 
-/// Parses a DECLARE.
-pub fn declare(sql: &str) -> SqlResult<DeclareStatement> {
-    let cursor = pg::DeclareCursor::parse(sql).map_err(|error| SqlError::located(error, sql))?;
+/// Converts the parsed DECLARE `sql`, and parses its query.
+pub(crate) fn declare(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<DeclareStatement> {
+    let cursor = pg::DeclareCursor::of(parsed, sql).map_err(|error| SqlError::located(error, sql))?;
     let query = parse_one(&cursor.query).map_err(|error| error.shifted(cursor.query_at as u32))?;
     match query {
-        Command::Sql(_) | Command::Rows => Ok(DeclareStatement { cursor, query }),
+        Command::Sql(_) | Command::Rows(_) => Ok(DeclareStatement { cursor, query }),
         _ => Err(SqlError::syntax("DECLARE CURSOR needs a query that gives rows")),
     }
 }

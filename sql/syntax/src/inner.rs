@@ -1,4 +1,4 @@
-//! Parses EXPLAIN and PREPARE, which contain another statement. Pure logic, without I/O.
+//! Parses EXPLAIN, PREPARE and EXECUTE, which are about another statement. Pure logic, without I/O.
 
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
@@ -51,6 +51,25 @@ pub struct PrepareStatement {
     pub inner: InnerStatement,
 }
 
+/// A parsed EXECUTE statement.
+#[derive(Clone, Debug)]
+pub struct ExecuteStatement {
+    /// The name of the prepared statement.
+    pub name: String,
+    /// One argument for each of its parameters.
+    pub arguments: Vec<ExecuteArgument>,
+}
+
+/// An argument of EXECUTE.
+#[derive(Clone, Debug)]
+#[allow(clippy::large_enum_variant, reason = "the large variant is the common one")]
+pub enum ExecuteArgument {
+    /// sqlparser's tree, whose value can often be computed without a plan.
+    Tree(sqlparser::ast::Expr),
+    /// The text, if only PostgreSQL's grammar can read the statement.
+    Text(String),
+}
+
 impl InnerStatement {
     fn parse(inner: Inner) -> SqlResult<Self> {
         let at = inner.at as u32;
@@ -59,9 +78,9 @@ impl InnerStatement {
     }
 }
 
-/// Parses an EXPLAIN.
-pub fn explain(sql: &str) -> SqlResult<ExplainStatement> {
-    let explain = pg::Explain::parse(sql).map_err(|error| SqlError::located(error, sql))?;
+/// Converts the parsed EXPLAIN `sql`, and parses the statement within it.
+pub(crate) fn explain(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<ExplainStatement> {
+    let explain = pg::Explain::of(parsed, sql).map_err(|error| SqlError::located(error, sql))?;
     let last = |name: &str| explain.options.iter().rfind(|option| option.name == name);
     let is_on = |name: &str, default: bool| last(name).map_or(Ok(default), copy::boolean);
     let analyze = is_on("analyze", false)?;
@@ -106,9 +125,16 @@ fn check_option(option: &RawCopyOption, analyze: bool) -> SqlResult<()> {
     }
 }
 
-/// Parses a PREPARE.
-pub fn prepare(sql: &str) -> SqlResult<PrepareStatement> {
-    let prepare = pg::Prepare::parse(sql).map_err(|error| SqlError::located(error, sql))?;
+/// Converts the parsed EXECUTE `sql`, which sqlparser has declined.
+pub(crate) fn execute(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<ExecuteStatement> {
+    let pg::Execute { name, arguments } =
+        pg::Execute::of(parsed, sql).map_err(|error| SqlError::located(error, sql))?;
+    Ok(ExecuteStatement { name, arguments: arguments.into_iter().map(ExecuteArgument::Text).collect() })
+}
+
+/// Converts the parsed PREPARE `sql`, and parses the statement within it.
+pub(crate) fn prepare(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<PrepareStatement> {
+    let prepare = pg::Prepare::of(parsed, sql).map_err(|error| SqlError::located(error, sql))?;
     Ok(PrepareStatement { name: prepare.name, types: prepare.types, inner: InnerStatement::parse(prepare.statement)? })
 }
 
@@ -118,8 +144,8 @@ mod tests {
 
     #[test]
     fn wrong_options_are_named() {
-        let refusal = |options: &str| explain(&format!("explain ({options}) select 1")).unwrap_err().message.clone();
-        assert!(explain("explain (costs off, verbose, format text) select 1").is_ok());
+        let refusal = |options: &str| parse_one(&format!("explain ({options}) select 1")).unwrap_err().message.clone();
+        assert!(parse_one("explain (costs off, verbose, format text) select 1").is_ok());
 
         assert_eq!(refusal("format html"), "unrecognized value for EXPLAIN option \"format\": \"html\"");
         assert_eq!(refusal("timing"), "EXPLAIN option TIMING requires ANALYZE");
@@ -129,7 +155,10 @@ mod tests {
 
     #[test]
     fn errors_stand_where_the_whole_statement_has_them() {
-        assert_eq!(explain("explain select 1 +").unwrap_err().position, Some(19));
-        assert_eq!(prepare("prepare p (int, int[]) as select $1").unwrap().types, ["int", "int[]"]);
+        assert_eq!(parse_one("explain select 1 +").unwrap_err().position, Some(19));
+        let Ok(Command::Prepare(prepare)) = parse_one("prepare p (int, int[]) as select $1") else {
+            panic!("no PREPARE")
+        };
+        assert_eq!(prepare.types, ["int", "int[]"]);
     }
 }

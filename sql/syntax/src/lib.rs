@@ -10,7 +10,6 @@ pub mod namespace_grant;
 pub mod normalise;
 pub mod operator_chains;
 pub mod parse;
-pub mod precedence;
 pub mod row_lock;
 pub mod scalar;
 pub mod split;
@@ -25,7 +24,7 @@ use sqlparser::ast;
 pub use self::as_of::{AsOfTime, NEARBY};
 pub use self::copy::CopyStatement;
 pub use self::cursor::DeclareStatement;
-pub use self::inner::{ExplainStatement, InnerStatement, PrepareStatement};
+pub use self::inner::{ExecuteArgument, ExecuteStatement, ExplainStatement, InnerStatement, PrepareStatement};
 pub use self::parse::parse_one;
 pub use self::split::split;
 pub use self::split_points::SplitStatement;
@@ -47,18 +46,23 @@ pub enum Command {
     /// Nothing but blanks and comments.
     Empty,
     /// A query or DML statement without a sqlparser tree. It always runs in the executor, never as a key plan.
-    Rows,
+    /// Holds the tree of PostgreSQL's grammar, if that has read the statement already.
+    Rows(Option<Arc<pg::ParsedStatement>>),
     /// DDL for an object other than a table or a sequence, such as a view or a function. Holds the command tag.
     Define(&'static str),
     /// A CREATE TABLE AS or SELECT INTO statement.
     CreateAs(Arc<pg::ddl::CreateTableAs>),
     /// DDL or another utility statement, as a parse tree of PostgreSQL's grammar rather than of sqlparser.
     Utility(Arc<pg::ParsedStatement>),
-    /// A statement parsed by sqlparser.
+    /// A SELECT, INSERT, UPDATE or DELETE that sqlparser has read, and that may therefore become a key plan.
     Sql(Arc<ast::Statement>),
+    /// A statement that controls the transaction or the session, such as BEGIN, SHOW or LISTEN.
+    Control(Arc<pg::control::ControlStatement>),
+    /// An EXECUTE of a prepared statement.
+    Execute(Arc<ExecuteStatement>),
     /// A query, BEGIN or SET TRANSACTION with AS OF SYSTEM TIME: the time, the statement, and its text without the
     /// clause.
-    AsOf(Arc<AsOfTime>, Arc<ast::Statement>, Arc<str>),
+    AsOf(Arc<AsOfTime>, Arc<Command>, Arc<str>),
     /// An EXPLAIN of another statement.
     Explain(Arc<ExplainStatement>),
     /// A PREPARE statement, which creates a named prepared statement.

@@ -1,17 +1,32 @@
 //! Parses one statement's text into a [`Command`], with PostgreSQL's syntax errors. Pure logic, without I/O.
+//!
+//! ```text
+//!   a query, a write, EXECUTE ──► sqlparser ──► a candidate for a key plan
+//!                                    │ declined
+//!   any other statement ─────────────┴──► PostgreSQL's grammar ──► by the subject of its node
+//! ```
+//!
+//! The first word only chooses the parser and the limits that protect its stack. What a statement is, its tree says.
 
 use std::sync::Arc;
 
 use catalog::error::{SqlError, SqlResult, SqlState};
-use pg::settings::{ModeScope, TransactionModes};
+use pg::{
+    Subject,
+    control::{ControlStatement, TransactionControl},
+    settings::{ModeScope, TransactionModes},
+};
 use sqlparser::{
-    ast,
+    ast::{self, Statement},
     dialect::PostgreSqlDialect,
     parser::{Parser, ParserError},
-    tokenizer::Tokenizer,
+    tokenizer::{Token, TokenWithSpan, Tokenizer},
 };
 
-use super::{Command, as_of, copy, cursor, inner, operator_chains, precedence, row_lock, split::skip_blank};
+use super::{
+    Command, ExecuteArgument, ExecuteStatement, as_of, copy, cursor, identifier::relation_name, inner, operator_chains,
+    row_lock, split::skip_blank,
+};
 
 /// The stack size for threads that run sessions. Parser, planner and expressions recurse as deep as a statement is
 /// nested, and the limits below are chosen to fit this stack in a debug build.
@@ -25,6 +40,14 @@ pub const MAX_STATEMENT_BYTES: usize = 16 << 20;
 /// How many times longer an operator chain (`a + b + …`) may be in DDL than in a query. DDL is not planned, so only the
 /// stack size limits its chains.
 const DEFINITION_CHAIN_FACTOR: usize = 10;
+/// The first words of the statements that sqlparser tries first.
+const SQLPARSER_WORDS: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE", "WITH", "VALUES", "TABLE", "EXECUTE"];
+/// The first words of the statements to which [`DEFINITION_CHAIN_FACTOR`] applies.
+const DEFINITION_WORDS: &[&str] =
+    &["CREATE", "ALTER", "DROP", "COMMENT", "TRUNCATE", "LOCK", "REFRESH", "GRANT", "REVOKE", "REASSIGN"];
+/// The first words of the statements whose depth is not estimated, because that would count the parentheses in their
+/// strings. A statement within one of them is checked when it is parsed itself.
+const ANY_DEPTH_WORDS: &[&str] = &["COPY", "EXPLAIN", "DECLARE", "NOTIFY"];
 
 fn check_length_in_bytes(sql: &str) -> SqlResult<()> {
     if sql.len() <= MAX_STATEMENT_BYTES {
@@ -36,98 +59,126 @@ fn check_length_in_bytes(sql: &str) -> SqlResult<()> {
 
 /// Checks a text before PostgreSQL's grammar parses it. Fails with 54000 if it is too long, and with 54001 if it is
 /// nested too deeply.
-pub fn check_size(sql: &str) -> SqlResult<()> {
+fn check_size(sql: &str) -> SqlResult<()> {
     check_length_in_bytes(sql)?;
     if nesting(sql) > MAX_DEPTH { Err(SqlError::too_complex()) } else { Ok(()) }
 }
 
-/// Parses one statement.
+/// Returns whether the first word of `sql` is one of `keywords`, in any case.
+pub fn begins_with(sql: &str, keywords: &[&str]) -> bool {
+    is_among(first_word(skip_blank(sql)), keywords)
+}
+
+fn first_word(text: &str) -> &str {
+    &text[..text.find(|letter: char| !letter.is_ascii_alphabetic()).unwrap_or(text.len())]
+}
+
+fn is_among(word: &str, keywords: &[&str]) -> bool {
+    keywords.iter().any(|keyword| keyword.eq_ignore_ascii_case(word))
+}
+
+/// Parses one statement. Fails with 42601, and with 54000 or 54001 if it is too large.
 pub fn parse_one(sql: &str) -> SqlResult<Command> {
     check_length_in_bytes(sql)?;
     let body = skip_blank(sql);
-    if body.is_empty() {
-        return Ok(Command::Empty);
-    }
-    let word_len = body.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(body.len());
-    match body[..word_len].to_ascii_uppercase().as_str() {
-        "CREATE" | "ALTER" | "DROP" | "COMMENT" | "TRUNCATE" | "LOCK" | "REFRESH" | "GRANT" | "REVOKE" | "REASSIGN" => {
-            return operator_chains::check_text(sql, DEFINITION_CHAIN_FACTOR).and_then(|()| by_grammar(sql));
+    match first_word(body) {
+        _ if body.is_empty() => Ok(Command::Empty),
+        word if is_among(word, SQLPARSER_WORDS) || body.starts_with('(') => by_sqlparser(sql),
+        word if is_among(word, &["BEGIN", "START", "SET"]) && as_of::may_have_clause(sql) => transaction_as_of(sql),
+        word if is_among(word, DEFINITION_WORDS) => {
+            operator_chains::check_text(sql, DEFINITION_CHAIN_FACTOR).and_then(|()| by_grammar(sql))
         }
-        "COPY" => return copy::parse(sql).map(|copy| Command::Copy(Arc::new(copy))),
-        "ABORT" => return statement(&format!("ROLLBACK{}", &body[word_len..]), sql),
-        "PREPARE" => return inner::prepare(sql).map(|prepare| Command::Prepare(Arc::new(prepare))),
-        "EXPLAIN" => return inner::explain(sql).map(|explain| Command::Explain(Arc::new(explain))),
-
-        "DECLARE" => return cursor::declare(sql).map(|declare| Command::Declare(Arc::new(declare))),
-        "FETCH" | "MOVE" => {
-            let fetch = pg::Fetch::parse(sql).map_err(|error| SqlError::located(error, sql))?;
-            return Ok(Command::Fetch(Arc::new(fetch)));
-        }
-        "SHOW" => return show(sql),
-        "CALL" | "DO" | "MERGE" => return by_grammar(sql),
-        _ => {}
+        word if is_among(word, ANY_DEPTH_WORDS) => by_grammar_at_any_depth(sql),
+        _ => by_grammar(sql),
     }
-    statement(sql, sql)
 }
 
-/// Parses SHOW with PostgreSQL's grammar, and returns it with the setting's whole name as one identifier.
-fn show(sql: &str) -> SqlResult<Command> {
-    let Command::Utility(parsed) = by_grammar(sql)? else { return Err(SqlError::internal("no SHOW")) };
-    let name = pg::settings::shown_setting(&parsed).unwrap_or_default();
-    Ok(Command::Sql(Arc::new(ast::Statement::ShowVariable { variable: vec![ast::Ident::new(name)] })))
+fn tokenize(sql: &str) -> Option<Vec<TokenWithSpan>> {
+    Tokenizer::new(&PostgreSqlDialect {}, sql).tokenize_with_location().ok()
 }
 
-/// Parses the text `parsed` with sqlparser. Error positions refer to `sql`, the text that the client wrote.
-fn statement(parsed: &str, sql: &str) -> SqlResult<Command> {
-    let dialect = PostgreSqlDialect {};
-    let Ok(mut tokens) = Tokenizer::new(&dialect, parsed).tokenize_with_location() else { return by_grammar(sql) };
-    tokens = precedence::plainly_called(precedence::spelled_out(tokens));
+/// Parses a query, a write or EXECUTE with sqlparser. Whatever that declines is left to PostgreSQL's grammar.
+fn by_sqlparser(sql: &str) -> SqlResult<Command> {
+    #[cfg(test)]
+    tests::SQLPARSER_RUNS.set(tests::SQLPARSER_RUNS.get() + 1);
+    let Some(mut tokens) = tokenize(sql) else { return by_grammar(sql) };
     if let Err(error) = operator_chains::check(&tokens) {
         operator_chains::check_for_grammar(&tokens)?;
         return if as_of::take(tokens)?.1.is_some() { Err(error) } else { by_grammar(sql) };
     }
-    let mut moment = None;
-    if as_of::may_look_back(parsed) {
-        (tokens, moment) = as_of::take(tokens)?;
+    let (mut as_of_clause, mut locks) = (None, Vec::new());
+    if as_of::may_have_clause(sql) {
+        (tokens, as_of_clause) = as_of::take(tokens)?;
     }
-    let past = moment.map(|(moment, clause)| (moment, as_of::left_out(sql, clause)));
-    let mut locks = Vec::new();
-    if row_lock::may_lock(parsed) {
+    if row_lock::may_lock(sql) {
         (tokens, locks) = row_lock::take(tokens)?;
     }
+    let dialect = PostgreSqlDialect {};
     let mut parser = Parser::new(&dialect).with_recursion_limit(MAX_DEPTH).with_tokens_with_locations(tokens);
     let mut statements = match parser.parse_statements() {
         Ok(statements) => statements.into_iter(),
         Err(ParserError::RecursionLimitExceeded) => return Err(SqlError::too_complex()),
-        Err(_) => match past.as_ref().map(|(_, text)| by_grammar(text)) {
-            Some(Ok(Command::Sql(begin))) => vec![Arc::unwrap_or_clone(begin)].into_iter(),
-            Some(Ok(Command::Utility(parsed))) => match TransactionModes::of(&parsed) {
-                Some(modes) => vec![transaction_control(&modes)].into_iter(),
-                None => return by_grammar(sql),
-            },
-            _ => return by_grammar(sql),
-        },
+        Err(_) => return by_grammar(sql),
     };
-    let mut one = match (statements.next(), statements.next()) {
-        (None, _) => return Ok(Command::Empty),
-        (Some(ast::Statement::Query(query)), None) if has_into(&query.body) => return by_grammar(sql),
-        (Some(set @ ast::Statement::Set(ast::Set::SetTransaction { .. })), None) => set,
-        (Some(ast::Statement::Set(_) | ast::Statement::Reset(_)), None) => return by_grammar(sql),
-        (Some(one), None) => one,
+    let mut statement = match (statements.next(), statements.next()) {
+        (Some(Statement::Query(query)), None) if has_into(&query.body) => return by_grammar(sql),
+        (Some(statement), None) => statement,
         (Some(_), Some(_)) => return Err(several_commands()),
+        (None, _) => return Ok(Command::Empty),
     };
-    precedence::regroup(&mut one)?;
     if !locks.is_empty() {
-        let query = row_lock::query_of(&mut one);
+        let query = row_lock::query_of(&mut statement);
         let query = query.ok_or_else(|| SqlError::syntax("syntax error at or near \"FOR\""))?;
         query.locks = locks.into_iter().map(row_lock::encoded).collect();
     }
-    match past {
-        None => Ok(Command::Sql(Arc::new(one))),
-        Some((moment, text)) if may_be_past(&one) => Ok(Command::AsOf(Arc::new(moment), Arc::new(one), text.into())),
-        Some(_) => Err(SqlError::syntax("syntax error: AS OF SYSTEM TIME is for SELECT, BEGIN and SET TRANSACTION")
-            .with_hint("Other statements are run behind BEGIN AS OF SYSTEM TIME.")),
+    match (statement, as_of_clause) {
+        (query @ Statement::Query(_), Some((time, span))) => {
+            let command = Command::Sql(Arc::new(query));
+            Ok(Command::AsOf(Arc::new(time), Arc::new(command), as_of::without_clause(sql, span).into()))
+        }
+        (_, Some(_)) => Err(misplaced_as_of()),
+        (Statement::Execute { name: Some(name), parameters, .. }, None) => {
+            let arguments = parameters.into_iter().map(ExecuteArgument::Tree).collect();
+            Ok(Command::Execute(Arc::new(ExecuteStatement { name: relation_name(&name)?.name, arguments })))
+        }
+        (rows @ (Statement::Query(_) | Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_)), None) => {
+            Ok(Command::Sql(Arc::new(rows)))
+        }
+        (_, None) => by_grammar(sql),
     }
+}
+
+/// Parses a BEGIN or SET that may have AS OF SYSTEM TIME, which PostgreSQL's grammar lacks.
+fn transaction_as_of(sql: &str) -> SqlResult<Command> {
+    let Some((tokens, Some((time, span)))) = tokenize(sql).map(as_of::take).transpose()? else {
+        return by_grammar(sql);
+    };
+    let text = as_of::without_clause(sql, span);
+    let words = tokens.iter().filter(|token| !matches!(token.token, Token::Whitespace(_) | Token::SemiColon));
+    let words = Vec::from_iter(words.map(|token| token.token.to_string().to_ascii_uppercase())).join(" ");
+    let statement = match words.as_str() {
+        // The grammar demands at least one mode.
+        "SET TRANSACTION" | "SET LOCAL TRANSACTION" | "SET SESSION TRANSACTION" => {
+            let scope = ModeScope::Transaction;
+            let modes = TransactionModes { scope, isolation: None, read_only: None, deferrable: None };
+            Arc::new(ControlStatement::Transaction(TransactionControl::Modes(modes)))
+        }
+        _ => match by_grammar(&text) {
+            Ok(Command::Control(statement)) => statement,
+            _ => return by_grammar(sql),
+        },
+    };
+    match &*statement {
+        ControlStatement::Transaction(TransactionControl::Modes(modes)) if modes.scope == ModeScope::Session => {
+            Err(misplaced_as_of())
+        }
+        _ => Ok(Command::AsOf(Arc::new(time), Arc::new(Command::Control(statement)), text.into())),
+    }
+}
+
+fn misplaced_as_of() -> SqlError {
+    SqlError::syntax("syntax error: AS OF SYSTEM TIME is for SELECT, BEGIN and SET TRANSACTION")
+        .with_hint("Other statements are run behind BEGIN AS OF SYSTEM TIME.")
 }
 
 /// Returns whether the query is a SELECT INTO.
@@ -144,51 +195,32 @@ fn several_commands() -> SqlError {
     SqlError::syntax("cannot insert multiple commands into a prepared statement")
 }
 
-/// Parses a statement with PostgreSQL's grammar. Used for all DDL, and for any statement that sqlparser cannot parse.
+/// Parses a statement with PostgreSQL's grammar. Fails with 54001 if it is nested too deeply.
 fn by_grammar(sql: &str) -> SqlResult<Command> {
-    check_size(sql)?;
-    let mut all = pg::parse(sql).map_err(|error| SqlError::located(error, sql))?;
-    Ok(match all.pop() {
-        None => Command::Empty,
-        Some(_) if !all.is_empty() => return Err(several_commands()),
-        Some(one) if matches!(one.kind(), pg::Kind::Rows | pg::Kind::Code) => Command::Rows,
-        Some(one) => match TransactionModes::of(&one).filter(|modes| modes.deferrable.is_none()) {
-            Some(modes) => Command::Sql(Arc::new(transaction_control(&modes))),
-            None => Command::Utility(Arc::new(one)),
-        },
-    })
+    check_size(sql).and_then(|()| by_grammar_at_any_depth(sql))
 }
 
-/// Converts a BEGIN or SET TRANSACTION from PostgreSQL's parse tree to sqlparser's, which is the form that the session
-/// runs. DEFERRABLE is omitted, because sqlparser cannot represent it.
-pub fn transaction_control(statement: &TransactionModes) -> ast::Statement {
-    use sqlparser::ast::{
-        TransactionAccessMode as Access, TransactionIsolationLevel as Level, TransactionMode as Mode,
-    };
-    let level = statement.isolation.as_deref().map(|level| match level {
-        "serializable" => Level::Serializable,
-        "repeatable read" => Level::RepeatableRead,
-        "read uncommitted" => Level::ReadUncommitted,
-        _ => Level::ReadCommitted,
-    });
-    let access = statement.read_only.map(|read_only| if read_only { Access::ReadOnly } else { Access::ReadWrite });
-    let modes = level.map(Mode::IsolationLevel).into_iter().chain(access.map(Mode::AccessMode)).collect();
-    match statement.scope {
-        ModeScope::Begin => ast::Statement::StartTransaction {
-            modes,
-            begin: true,
-            transaction: None,
-            modifier: None,
-            statements: Vec::new(),
-            exception: None,
-            has_end_keyword: false,
-        },
-        scope => ast::Statement::Set(ast::Set::SetTransaction {
-            modes,
-            snapshot: None,
-            session: scope == ModeScope::Session,
-        }),
+fn by_grammar_at_any_depth(sql: &str) -> SqlResult<Command> {
+    let located = |error| SqlError::located(error, sql);
+    let worded = |error| if begins_with(sql, &["COPY"]) { pg::pg15::worded(error) } else { error };
+    let mut statements = pg::parse(sql).map_err(worded).map_err(located)?;
+    let Some(parsed) = statements.pop() else { return Ok(Command::Empty) };
+    if !statements.is_empty() {
+        return Err(several_commands());
     }
+    Ok(match parsed.subject() {
+        Subject::Rows => Command::Rows(Some(Arc::new(parsed))),
+        Subject::Control if let Some(statement) = ControlStatement::of(&parsed) => {
+            Command::Control(Arc::new(statement))
+        }
+        Subject::Copy => Command::Copy(Arc::new(copy::read(&parsed, sql)?)),
+        Subject::Explain => Command::Explain(Arc::new(inner::explain(&parsed, sql)?)),
+        Subject::Prepare => Command::Prepare(Arc::new(inner::prepare(&parsed, sql)?)),
+        Subject::Execute => Command::Execute(Arc::new(inner::execute(&parsed, sql)?)),
+        Subject::Declare => Command::Declare(Arc::new(cursor::declare(&parsed, sql)?)),
+        Subject::Fetch => Command::Fetch(Arc::new(pg::Fetch::of(&parsed).map_err(located)?)),
+        _ => Command::Utility(Arc::new(parsed)),
+    })
 }
 
 /// Returns an upper bound of a text's nesting depth of parentheses and brackets. Those in strings count too.
@@ -203,16 +235,6 @@ fn nesting(sql: &str) -> usize {
         deepest = deepest.max(depth);
     }
     deepest
-}
-
-/// Returns whether the statement may have AS OF SYSTEM TIME.
-fn may_be_past(statement: &ast::Statement) -> bool {
-    matches!(
-        statement,
-        ast::Statement::Query(_)
-            | ast::Statement::StartTransaction { .. }
-            | ast::Statement::Set(ast::Set::SetTransaction { session: false, .. })
-    )
 }
 
 /// Converts sqlparser's error to PostgreSQL's wording, with the position taken from its message.
@@ -249,17 +271,58 @@ pub fn characters(sql: &str, line: usize, column: usize) -> Option<u32> {
     u32::try_from(before + column).ok()
 }
 
-/// Returns the first one or two keywords of a statement, for "not supported" errors.
-pub fn shown(statement: &ast::Statement) -> String {
-    let text = statement.to_string();
-    let words: Vec<&str> =
-        text.split_whitespace().take(2).filter(|word| word.chars().all(char::is_uppercase)).collect();
-    if words.is_empty() { "this statement".to_owned() } else { words.join(" ") }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use super::*;
+
+    thread_local! {
+        pub static SQLPARSER_RUNS: Cell<u64> = const { Cell::new(0) };
+    }
+
+    /// Returns how often sqlparser and PostgreSQL's grammar read a statement.
+    fn parse_counts(sql: &str) -> (u64, u64) {
+        let before = (SQLPARSER_RUNS.get(), pg::parsed::parse_count());
+        parse_one(sql).unwrap_or_else(|error| panic!("{sql}: {error}"));
+        (SQLPARSER_RUNS.get() - before.0, pg::parsed::parse_count() - before.1)
+    }
+
+    #[test]
+    fn each_parser_reads_a_statement_at_most_once() {
+        let by_grammar_alone = "begin; begin deferrable; begin as of system time '-1s'; end; abort; savepoint s; \
+            rollback to s; set transaction snapshot 'x'; set a.b = 1; set search_path = system; show all; discard all; \
+            listen c; close all; fetch c; copy t to stdout; vacuum; reindex table t; load 'plpgsql'; call p(); \
+            create view v as select 1; prepare transaction 'x'";
+        for sql in by_grammar_alone.split("; ") {
+            assert_eq!(parse_counts(sql), (0, 1), "{sql}");
+        }
+        for sql in ["select 1", "(select 1)", "update t set a = 1", "execute p(1)"] {
+            assert_eq!(parse_counts(sql), (1, 0), "{sql}");
+        }
+        for sql in ["select 1 into t", "explain select 1", "prepare p as select 1", "declare c cursor for select 1"] {
+            assert_eq!(parse_counts(sql), (1, 1), "{sql}");
+        }
+    }
+
+    #[test]
+    fn transaction_control_is_told_from_its_node() {
+        let control = |sql: &str| match parse_one(sql) {
+            Ok(Command::Control(statement)) => format!("{statement:?}"),
+            other => panic!("{sql}: {other:?}"),
+        };
+        assert_eq!(control("end work and chain"), "Transaction(Commit { chain: true })");
+        assert_eq!(control("rollback to savepoint S"), r#"Transaction(RollbackTo("s"))"#);
+        assert_eq!(control("set transaction snapshot '1-2-1'"), r#"Transaction(ImportSnapshot("1-2-1"))"#);
+        assert_eq!(control("deallocate prepare all"), "Deallocate(None)");
+        assert_eq!(control("unlisten *"), "Unlisten(None)");
+    }
+
+    #[test]
+    fn arguments_that_sqlparser_declines_are_kept_as_text() {
+        let Ok(Command::Execute(execute)) = parse_one("execute p(array[1, 2], 1 isnull)") else { panic!("no EXECUTE") };
+        assert!(matches!(&execute.arguments[..], [_, ExecuteArgument::Text(text)] if text == " 1 isnull"));
+    }
 
     #[test]
     fn errors_are_postgresqls() {
@@ -275,7 +338,7 @@ mod tests {
         let long = format!("select 1{}", "::int8".repeat(100_000));
         assert_eq!(parse_one(&long).unwrap_err().sqlstate, SqlState::STATEMENT_TOO_COMPLEX);
         assert!(matches!(parse_one(" -- nothing").unwrap(), Command::Empty));
-        assert!(matches!(parse_one("abort").unwrap(), Command::Sql(_)));
+        assert!(matches!(parse_one("abort").unwrap(), Command::Control(_)));
         assert!(parse_one("prepare transaction as select 1").is_ok());
     }
 

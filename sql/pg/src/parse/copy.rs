@@ -7,7 +7,7 @@ use rupg_sql::{
     token,
 };
 
-use crate::parse::parsed::{not_yet, parse};
+use crate::parse::parsed::{ParsedStatement, not_yet};
 
 /// A COPY statement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -57,13 +57,9 @@ pub enum CopyOptionValue {
 }
 
 impl Copy {
-    /// Parses a text that holds exactly one COPY. Fails with 42601 on a syntax error, whose position is in bytes.
-    pub fn parse(text: &str) -> Result<Self> {
-        let mut statements = parse(text)?;
-        let (Some(statement), true) = (statements.pop(), statements.is_empty()) else {
-            return Err(Error::internal("COPY is not one statement"));
-        };
-        let Node::CopyStmt(copy) = &statement.node else { return Err(Error::internal("no COPY")) };
+    /// Converts a parsed COPY, whose text is `text`.
+    pub fn of(parsed: &ParsedStatement, text: &str) -> Result<Self> {
+        let Node::CopyStmt(copy) = &parsed.node else { return Err(Error::internal("no COPY")) };
         if matches!(copy.query, Some(Node::MergeStmt(_))) {
             return Err(Error::new(rupg_common::SqlState::FEATURE_NOT_SUPPORTED, "MERGE not supported in COPY"));
         }
@@ -149,19 +145,23 @@ pub(crate) fn option(node: &Node) -> Option<RawCopyOption> {
 mod tests {
     use super::*;
 
+    fn read_copy(text: &str) -> Result<Copy> {
+        Copy::of(&crate::parse(text)?[0], text)
+    }
+
     #[test]
     fn what_stands_where() {
-        let copy = Copy::parse("copy (select ')' from t where (a)) to stdout (format csv, force_quote *)").unwrap();
+        let copy = read_copy("copy (select ')' from t where (a)) to stdout (format csv, force_quote *)").unwrap();
         assert_eq!((&copy.query[..], copy.table, copy.from), ("select ')' from t where (a)", None, false));
         let [format, force] = &copy.options[..] else { panic!("{:?}", copy.options) };
         assert_eq!((&format.name[..], &format.said), ("format", &CopyOptionValue::Text("csv".into())));
         assert_eq!((&force.name[..], &force.said, force.at), ("force_quote", &CopyOptionValue::All, Some(58)));
-        let copy = Copy::parse("COPY s.t (a, \"B\") FROM STDIN WITH CSV HEADER WHERE a > 1 ;").unwrap();
+        let copy = read_copy("COPY s.t (a, \"B\") FROM STDIN WITH CSV HEADER WHERE a > 1 ;").unwrap();
         assert_eq!(copy.table, Some((Some("s".into()), "t".into())));
         assert_eq!((copy.columns, copy.condition), (vec!["a".into(), "B".into()], Some(" a > 1 ".into())));
         let names: Vec<&str> = copy.options.iter().map(|option| &option.name[..]).collect();
         assert_eq!(names, ["format", "header"]);
-        assert!(Copy::parse("copy t from '/tmp/x'").unwrap().on_server);
-        assert_eq!(Copy::parse("copy t").unwrap_err().state().as_str(), "42601");
+        assert!(read_copy("copy t from '/tmp/x'").unwrap().on_server);
+        assert_eq!(read_copy("copy t").unwrap_err().state().as_str(), "42601");
     }
 }

@@ -9,7 +9,7 @@ use rupg_sql::{
     token,
 };
 
-use crate::parse::parsed::parse;
+use crate::parse::parsed::{ParsedStatement, parse};
 
 /// A parsed DECLARE … CURSOR statement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,18 +50,23 @@ pub enum CursorMotion {
     ToRelative(i64),
 }
 
-fn one(text: &str) -> Result<Node> {
+fn one(text: &str) -> Result<ParsedStatement> {
     let mut statements = parse(text)?;
     match (statements.pop(), statements.is_empty()) {
-        (Some(statement), true) => Ok(statement.node),
+        (Some(statement), true) => Ok(statement),
         _ => Err(Error::internal("not one statement about a cursor")),
     }
 }
 
 impl DeclareCursor {
     /// Parses a text that holds exactly one DECLARE. Fails with 42601 on a syntax error, whose position is in bytes.
-    pub fn parse(text: &str) -> Result<Self> {
-        let Node::DeclareCursorStmt(declare) = one(text)? else { return Err(Error::internal("no DECLARE")) };
+    pub(crate) fn parse(text: &str) -> Result<Self> {
+        Self::of(&one(text)?, text)
+    }
+
+    /// Converts a parsed DECLARE, whose text is `text`.
+    pub fn of(parsed: &ParsedStatement, text: &str) -> Result<Self> {
+        let Node::DeclareCursorStmt(declare) = &parsed.node else { return Err(Error::internal("no DECLARE")) };
         let is = |option: i32| declare.options & option != 0;
         let scroll = is(CURSOR_OPT_SCROLL).then_some(true).or(is(CURSOR_OPT_NO_SCROLL).then_some(false));
         // The parse tree does not record where the query begins, which is after the first FOR.
@@ -96,11 +101,15 @@ impl CursorMotion {
 }
 
 impl Fetch {
-    /// Parses a text that holds exactly one FETCH or MOVE. Fails with 42601 on a syntax error, whose position is in
-    /// bytes.
-    pub fn parse(text: &str) -> Result<Self> {
-        let Node::FetchStmt(fetch) = one(text)? else { return Err(Error::internal("no FETCH")) };
-        let FetchStmt { direction, howMany: count, portalname, ismove, .. } = &*fetch;
+    /// Parses a text that holds exactly one FETCH or MOVE. Fails with 42601 on a syntax error, whose position is in bytes.
+    pub(crate) fn parse(text: &str) -> Result<Self> {
+        Self::of(&one(text)?)
+    }
+
+    /// Converts a parsed FETCH or MOVE.
+    pub fn of(parsed: &ParsedStatement) -> Result<Self> {
+        let Node::FetchStmt(fetch) = &parsed.node else { return Err(Error::internal("no FETCH")) };
+        let FetchStmt { direction, howMany: count, portalname, ismove, .. } = &**fetch;
         let motion = CursorMotion::of(*direction, *count);
         Ok(Fetch { name: portalname.as_deref().unwrap_or_default().to_owned(), motion, moves: *ismove })
     }

@@ -1,11 +1,11 @@
-//! The parsed forms of EXPLAIN and PREPARE, which wrap another statement: that statement's text, and their options.
+//! The parsed forms of EXPLAIN, PREPARE and EXECUTE, with the texts of the statements and expressions within them.
 
 use rupg_common::{Error, Result};
 use rupg_sql::{Lexer, character, nodes::Node, token};
 
 use crate::parse::{
     copy::{RawCopyOption, option},
-    parsed::parse,
+    parsed::{ParsedStatement, parse},
 };
 
 /// A statement nested in EXPLAIN or PREPARE.
@@ -37,6 +37,15 @@ pub struct Prepare {
     pub statement: Inner,
 }
 
+/// A parsed EXECUTE statement.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Execute {
+    /// The name of the prepared statement.
+    pub name: String,
+    /// The arguments, as written.
+    pub arguments: Vec<String>,
+}
+
 impl Inner {
     fn behind(text: &str, at: usize) -> Self {
         let rest = text.get(at..).unwrap_or_default();
@@ -46,9 +55,9 @@ impl Inner {
     }
 }
 
-fn one(text: &str) -> Result<Node> {
+fn one(text: &str) -> Result<ParsedStatement> {
     match (parse(text)?.pop(), text) {
-        (Some(statement), _) => Ok(statement.node),
+        (Some(statement), _) => Ok(statement),
         (None, _) => Err(Error::internal("no statement")),
     }
 }
@@ -62,11 +71,11 @@ fn closed(lexer: &mut Lexer<'_>) -> Result<(usize, usize, Vec<usize>)> {
         let kind = Some(token.kind);
         if token.kind == 0 {
             return Ok((token.start, token.end, commas));
-        } else if kind == character(b'(') {
+        } else if kind == character(b'(') || kind == character(b'[') {
             depth += 1;
         } else if kind == character(b',') && depth == 1 {
             commas.push(token.start);
-        } else if kind == character(b')') {
+        } else if kind == character(b')') || kind == character(b']') {
             depth -= 1;
             if depth == 0 {
                 return Ok((token.start, token.end, commas));
@@ -75,10 +84,42 @@ fn closed(lexer: &mut Lexer<'_>) -> Result<(usize, usize, Vec<usize>)> {
     }
 }
 
+/// Reads the rest of a list whose `(` ends at the offset `begin` of `text`, and returns the text of each item.
+fn list_items<'a>(lexer: &mut Lexer<'_>, text: &'a str, begin: usize) -> Result<Vec<&'a str>> {
+    let (close, _, commas) = closed(lexer)?;
+    let begins = std::iter::once(begin).chain(commas.iter().map(|comma| comma + 1));
+    let ends = commas.iter().copied().chain([close]);
+    Ok(begins.zip(ends).map(|(begin, end)| text.get(begin..end).unwrap_or_default()).collect())
+}
+
+impl Execute {
+    /// Converts a parsed EXECUTE, whose text is `text`.
+    pub fn of(parsed: &ParsedStatement, text: &str) -> Result<Self> {
+        let Node::ExecuteStmt(execute) = &parsed.node else { return Err(Error::internal("no EXECUTE")) };
+        let mut lexer = Lexer::new(text);
+        let arguments = loop {
+            let token = lexer.next_token()?;
+            if token.kind == 0 {
+                break Vec::new();
+            }
+            if Some(token.kind) == character(b'(') {
+                break list_items(&mut lexer, text, token.end)?;
+            }
+        };
+        let name = execute.name.as_deref().unwrap_or_default().to_owned();
+        Ok(Execute { name, arguments: arguments.into_iter().map(str::to_owned).collect() })
+    }
+}
+
 impl Explain {
     /// Parses a text that holds exactly one EXPLAIN. Fails with 42601 on a syntax error, whose position is in bytes.
-    pub fn parse(text: &str) -> Result<Self> {
-        let Node::ExplainStmt(explain) = one(text)? else { return Err(Error::internal("no EXPLAIN")) };
+    pub(crate) fn parse(text: &str) -> Result<Self> {
+        Self::of(&one(text)?, text)
+    }
+
+    /// Converts a parsed EXPLAIN, whose text is `text`.
+    pub fn of(parsed: &ParsedStatement, text: &str) -> Result<Self> {
+        let Node::ExplainStmt(explain) = &parsed.node else { return Err(Error::internal("no EXPLAIN")) };
         let options: Vec<RawCopyOption> = explain.options.iter().flatten().filter_map(option).collect();
         let mut lexer = Lexer::new(text);
         let mut end = lexer.next_token()?.end;
@@ -95,9 +136,9 @@ impl Explain {
 }
 
 impl Prepare {
-    /// Parses a text that holds exactly one PREPARE. Fails with 42601 on a syntax error, whose position is in bytes.
-    pub fn parse(text: &str) -> Result<Self> {
-        let Node::PrepareStmt(prepare) = one(text)? else { return Err(Error::internal("no PREPARE")) };
+    /// Converts a parsed PREPARE, whose text is `text`.
+    pub fn of(parsed: &ParsedStatement, text: &str) -> Result<Self> {
+        let Node::PrepareStmt(prepare) = &parsed.node else { return Err(Error::internal("no PREPARE")) };
         let (mut lexer, mut types) = (Lexer::new(text), Vec::new());
         let end = loop {
             let token = lexer.next_token()?;
@@ -105,12 +146,7 @@ impl Prepare {
                 break token.end;
             }
             if Some(token.kind) == character(b'(') {
-                let (close, _, commas) = closed(&mut lexer)?;
-                let mut begin = token.end;
-                for end in commas.into_iter().chain([close]) {
-                    types.push(text.get(begin..end).unwrap_or_default().trim().to_owned());
-                    begin = end + 1;
-                }
+                types.extend(list_items(&mut lexer, text, token.end)?.into_iter().map(|item| item.trim().to_owned()));
             }
         };
         let name = prepare.name.as_deref().unwrap_or_default().to_owned();
@@ -121,6 +157,10 @@ impl Prepare {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn read_prepare(text: &str) -> Result<Prepare> {
+        Prepare::of(&crate::parse(text)?[0], text)
+    }
 
     #[test]
     fn the_statement_inside_is_found() {
@@ -139,13 +179,13 @@ mod tests {
 
     #[test]
     fn a_prepared_statement_keeps_its_types() {
-        let prepare = Prepare::parse("prepare \"Ä\" (int, numeric(3, 1), text[]) as select $1").unwrap();
+        let prepare = read_prepare("prepare \"Ä\" (int, numeric(3, 1), text[]) as select $1").unwrap();
         assert_eq!(
             (&prepare.name[..], prepare.types),
             ("Ä", vec!["int".into(), "numeric(3, 1)".into(), "text[]".into()])
         );
         assert_eq!(prepare.statement, Inner { text: "select $1".into(), at: 44 });
-        let prepare = Prepare::parse("PREPARE p AS (SELECT 1 AS a)").unwrap();
+        let prepare = read_prepare("PREPARE p AS (SELECT 1 AS a)").unwrap();
         assert_eq!((prepare.types.len(), &prepare.statement.text[..]), (0, "(SELECT 1 AS a)"));
     }
 }

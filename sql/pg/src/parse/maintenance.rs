@@ -3,7 +3,7 @@
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::{Node, ReindexObjectType, VacuumStmt};
 
-use crate::parse::parsed::{not_yet, parse, table_name as name};
+use crate::parse::parsed::{ParsedStatement, not_yet, table_name as name};
 
 /// A relation's schema, if given, and its name.
 pub type RelationName = (Option<String>, String);
@@ -50,10 +50,9 @@ fn is_on(value: Option<&Node>) -> bool {
 }
 
 impl Reindex {
-    /// Parses a REINDEX statement. Fails with 42601 (with a byte position) on a syntax error, and with 0A000 for the
-    /// option TABLESPACE.
-    pub fn parse(text: &str) -> Result<Self> {
-        let Some(Node::ReindexStmt(reindex)) = parse(text)?.pop().map(|statement| statement.node) else {
+    /// Converts a parsed REINDEX. Fails with 42601 for an unknown option, and with 0A000 for TABLESPACE.
+    pub fn of(parsed: &ParsedStatement) -> Result<Self> {
+        let Node::ReindexStmt(reindex) = &parsed.node else {
             return Err(Error::internal("not a REINDEX statement"));
         };
         let mut concurrently = false;
@@ -157,13 +156,8 @@ fn check_options(statement: &VacuumStmt, analyzes: bool, full: bool) -> Result<(
 }
 
 impl Maintenance {
-    /// Parses a text that holds exactly one maintenance statement. Fails with 42601 on a syntax error, whose position
-    /// is in bytes.
-    pub fn parse(text: &str) -> Result<Self> {
-        let mut statements = parse(text)?;
-        let (Some(statement), true) = (statements.pop(), statements.is_empty()) else {
-            return Err(Error::internal("not one statement"));
-        };
+    /// Converts a parsed maintenance statement. Fails with 42601 or 0A000 for invalid options.
+    pub fn of(statement: &ParsedStatement) -> Result<Self> {
         let vacuum = if let Node::VacuumStmt(vacuum) = &statement.node { Some(vacuum) } else { None };
         let has_option = |name: &str| {
             vacuum.iter().flat_map(|vacuum| vacuum.options.iter().flatten()).any(|option| match option {
@@ -199,18 +193,26 @@ impl Maintenance {
 mod tests {
     use super::*;
 
+    fn read_maintenance(text: &str) -> Result<Maintenance> {
+        Maintenance::of(&crate::parse(text)?[0])
+    }
+
+    fn read_reindex(text: &str) -> Result<Reindex> {
+        Reindex::of(&crate::parse(text)?[0])
+    }
+
     #[test]
     fn what_is_named() {
-        let kept = |text: &str| Maintenance::parse(text).unwrap().kept;
+        let kept = |text: &str| read_maintenance(text).unwrap().kept;
         let table = |schema: Option<&str>, name: &str, columns: &[&str]| {
             let columns = columns.iter().map(|column| (*column).to_owned()).collect();
             MaintenanceTarget { table: (schema.map(str::to_owned), name.to_owned()), columns }
         };
         assert_eq!(kept("vacuum (analyze) s.T, u (a)"), [table(Some("s"), "t", &[]), table(None, "u", &["a"])]);
         let reindex = Reindex { scope: ReindexScope::Index((None, "i".into())), concurrently: true };
-        assert_eq!(Reindex::parse("reindex index concurrently i").unwrap(), reindex);
+        assert_eq!(read_reindex("reindex index concurrently i").unwrap(), reindex);
         assert_eq!(kept("cluster t using i"), [table(None, "t", &[])]);
-        assert_eq!(Reindex::parse("reindex t").unwrap_err().state().as_str(), "42601");
-        assert_eq!(Maintenance::parse("cluster").unwrap().alone, Some("CLUSTER"));
+        assert_eq!(read_reindex("reindex t").unwrap_err().state().as_str(), "42601");
+        assert_eq!(read_maintenance("cluster").unwrap().alone, Some("CLUSTER"));
     }
 }

@@ -3,6 +3,7 @@
 pub(crate) mod back_references;
 pub(crate) mod cast_marks;
 pub(crate) mod collate;
+pub mod control;
 pub mod copy;
 pub mod cursor;
 pub(crate) mod in_lists;
@@ -19,5 +20,6 @@ pub(crate) mod plpgsql;
 pub(crate) mod regex_locale;
 pub(crate) mod row_text;
 pub mod settings;
+pub(crate) mod subject;
 pub(crate) mod tokens;
 pub(crate) mod walk;

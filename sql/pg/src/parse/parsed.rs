@@ -1,6 +1,6 @@
 //! Parses a text into statements with PostgreSQL's grammar.
 
-use std::{ops::Range, sync::Arc};
+use std::{cell::Cell, ops::Range, sync::Arc};
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::{
@@ -50,8 +50,18 @@ pub enum Kind {
     Other,
 }
 
+thread_local! {
+    static PARSES: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Returns how often this thread has called [`parse`]. Tests use it to find statements that are parsed twice.
+pub fn parse_count() -> u64 {
+    PARSES.get()
+}
+
 /// Parses a text into its statements. Fails with 42601 on a syntax error, whose position is in bytes.
 pub fn parse(text: &str) -> Result<Vec<ParsedStatement>> {
+    PARSES.set(PARSES.get() + 1);
     let quotes = newer_keywords::quotes(text);
     let Some(quoted) = quotes.apply(text) else { return parse_verbatim(text) };
     let quotes = Arc::new(quotes);
@@ -110,6 +120,11 @@ impl ParsedStatement {
     /// The statement's own text.
     pub fn text(&self) -> &str {
         self.text[self.range.clone()].trim()
+    }
+
+    /// Returns whether the locations in the parse tree refer to exactly this text.
+    pub fn is_parsed_from(&self, text: &str) -> bool {
+        self.quotes.is_none() && *self.text == *text
     }
 
     /// Returns the whole SQL text that the parse tree's locations refer to, and the byte range of this statement within

@@ -43,11 +43,6 @@ pub fn folded_name(name: &str) -> String {
     if is_custom { name.to_owned() } else { lower }
 }
 
-/// Returns the name of the setting that a SHOW statement asks for, or `all`. `None` for any other statement.
-pub fn shown_setting(parsed: &ParsedStatement) -> Option<&str> {
-    if let Node::VariableShowStmt(show) = &parsed.node { show.name.as_deref() } else { None }
-}
-
 /// Returns the file that a LOAD statement names; `None` for any other statement.
 pub fn loaded_file(parsed: &ParsedStatement) -> Option<String> {
     if let Node::LoadStmt(load) = &parsed.node { load.filename.as_deref().map(str::to_owned) } else { None }

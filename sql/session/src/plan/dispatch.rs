@@ -71,20 +71,20 @@ impl StatementPlanner {
         catalog: &Arc<CatalogSnapshot>,
         options: PlanOptions<'_>,
     ) -> SqlResult<StatementPlan> {
-        let statement = match command {
-            Command::Empty => return Ok(StatementPlan::plain(PlanKind::Empty)),
-            Command::Copy(copy) => return Ok(StatementPlan::plain(PlanKind::Copy(Arc::clone(copy)))),
-            Command::Utility(_) => return Err(SqlError::unsupported("DDL within EXPLAIN, PREPARE or a query")),
-            Command::Define(tag) => return Ok(StatementPlan::plain(PlanKind::Define(tag))),
+        match command {
+            Command::Empty => Ok(StatementPlan::plain(PlanKind::Empty)),
+            Command::Copy(copy) => Ok(StatementPlan::plain(PlanKind::Copy(Arc::clone(copy)))),
+            Command::Utility(_) => Err(SqlError::unsupported("DDL within EXPLAIN, PREPARE or a query")),
+            Command::Define(tag) => Ok(StatementPlan::plain(PlanKind::Define(tag))),
             Command::CreateAs(create) => {
                 let placed = |error: SqlError| error.shifted(create.query_at as u32);
                 let command = parse_one(&create.query).map_err(placed)?;
                 let query = self.plan(&create.query, &command, catalog, options).map_err(placed)?;
                 let plan = StatementPlan::plain(PlanKind::CreateAs(Arc::clone(create)));
-                return Ok(StatementPlan { param_types: query.param_types, ..plan });
+                Ok(StatementPlan { param_types: query.param_types, ..plan })
             }
 
-            Command::Fetch(fetch) => return Ok(StatementPlan::plain(PlanKind::Fetch(Arc::clone(fetch)))),
+            Command::Fetch(fetch) => Ok(StatementPlan::plain(PlanKind::Fetch(Arc::clone(fetch)))),
             Command::Declare(declare) => {
                 let cursor = &declare.cursor;
                 let query = self.plan(&cursor.query, &declare.query, catalog, options);
@@ -92,7 +92,7 @@ impl StatementPlanner {
                 check_cursor(cursor, &query)?;
                 // DECLARE has the parameters of its query.
                 let plan = StatementPlan::plain(PlanKind::Declare(Arc::clone(declare)));
-                return Ok(StatementPlan { param_types: query.param_types, ..plan });
+                Ok(StatementPlan { param_types: query.param_types, ..plan })
             }
             Command::Explain(explain) => {
                 let mut plan = StatementPlan::plain(PlanKind::Explain(Arc::clone(explain)));
@@ -102,28 +102,27 @@ impl StatementPlanner {
                     plan.param_types = query.map_err(|error| error.shifted(inner.at))?.param_types;
                 }
                 let fields: Arc<[Field]> = Arc::new([Field::computed("QUERY PLAN", explain.result_type())]);
-                return Ok(StatementPlan { fields: Some(fields), ..plan });
+                Ok(StatementPlan { fields: Some(fields), ..plan })
             }
-            Command::Prepare(prepare) => return Ok(StatementPlan::plain(PlanKind::Prepare(Arc::clone(prepare)))),
-            Command::AsOf(moment, statement, text) => {
-                let plan = self.plan(text, &Command::Sql(Arc::clone(statement)), catalog, options)?;
-                return Ok(StatementPlan { as_of: Some(Arc::clone(moment)), ..plan });
+            Command::Prepare(prepare) => Ok(StatementPlan::plain(PlanKind::Prepare(Arc::clone(prepare)))),
+            Command::Control(statement) => Ok(StatementPlan::plain(PlanKind::Control(Arc::clone(statement)))),
+            Command::Execute(execute) => Ok(StatementPlan::plain(PlanKind::Execute(Arc::clone(execute)))),
+            Command::AsOf(time, command, text) => {
+                let plan = self.plan(text, command, catalog, options)?;
+                Ok(StatementPlan { as_of: Some(Arc::clone(time)), ..plan })
             }
-            Command::Rows => {
-                return self.analyze(sql, catalog, options, None).map_err(|error| locate(error, sql));
+            Command::Rows(Some(parsed)) if parsed.is_parsed_from(sql) => {
+                let statement = QueryStatement::analyze_parsed(parsed, sql, catalog, options.declared, options.facts);
+                statement.and_then(|statement| executor_plan(statement, catalog)).map_err(|error| locate(error, sql))
             }
-            Command::Sql(statement) => statement,
-        };
-        match &**statement {
-            Statement::Query(_) | Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_) => {
-                self.data(sql, statement, catalog, options).map_err(|error| locate(error, sql))
+            Command::Rows(_) => self.analyze(sql, catalog, options, None).map_err(|error| locate(error, sql)),
+            Command::Sql(statement) => {
+                self.plan_by_key_or_analyze(sql, statement, catalog, options).map_err(|error| locate(error, sql))
             }
-            Statement::Merge(_) => self.analyze(sql, catalog, options, None),
-            _ => Ok(StatementPlan::plain(PlanKind::Command(Arc::clone(statement)))),
         }
     }
 
-    fn data(
+    fn plan_by_key_or_analyze(
         &self,
         sql: &str,
         statement: &Arc<Statement>,
@@ -169,9 +168,13 @@ impl StatementPlanner {
                 }
                 _ => error,
             })?;
-        let plan = StatementPlan::query(plan, catalog)?;
-        check_materialized(&plan, catalog).map(|()| plan)
+        executor_plan(plan, catalog)
     }
+}
+
+fn executor_plan(statement: QueryStatement, catalog: &CatalogSnapshot) -> SqlResult<StatementPlan> {
+    let plan = StatementPlan::query(statement, catalog)?;
+    check_materialized(&plan, catalog).map(|()| plan)
 }
 
 /// Returns whether the user has the table-level privileges for this key plan. If not, the statement goes to the

@@ -14,8 +14,8 @@ use catalog::{
     types::{ColumnType, PgType},
 };
 use executor::plan_cache::CachedQuery;
-use sqlparser::ast::Statement;
-use syntax::{AsOfTime, CopyStatement, DeclareStatement, ExplainStatement, PrepareStatement};
+use pg::control::ControlStatement;
+use syntax::{AsOfTime, CopyStatement, DeclareStatement, ExecuteStatement, ExplainStatement, PrepareStatement};
 
 use crate::{
     field::Field,
@@ -35,8 +35,10 @@ pub enum PlanKind {
     Key(Arc<KeyPlan>),
     /// A statement that goes through the cost-based planner and runs in the executor.
     Query(Arc<QueryStatement>),
-    /// A command that needs no query plan, such as BEGIN, COMMIT or SET.
-    Command(Arc<Statement>),
+    /// A statement that controls the transaction or the session, such as BEGIN, SHOW or LISTEN.
+    Control(Arc<ControlStatement>),
+    /// An EXECUTE of a prepared statement.
+    Execute(Arc<ExecuteStatement>),
 
     /// DDL for views, types, functions and the like, with its command tag.
     Define(&'static str),
@@ -272,7 +274,6 @@ impl StatementPlan {
 
     /// Returns whether this is COMMIT, ROLLBACK or ROLLBACK TO, which are allowed in a failed transaction.
     pub fn ends_transaction(&self) -> bool {
-        matches!(&self.kind, PlanKind::Command(statement)
-            if matches!(**statement, Statement::Commit { .. } | Statement::Rollback { .. }))
+        matches!(&self.kind, PlanKind::Control(statement) if statement.ends_transaction())
     }
 }

@@ -54,9 +54,20 @@ impl QueryStatement {
         declared: &[PgType],
         facts: &pg::SessionSnapshot,
     ) -> SqlResult<Self> {
+        let statements = pg::parse(sql).map_err(|error| SqlError::located(error, sql))?;
+        let [parsed] = &statements[..] else { return Err(unsupported()) };
+        Self::analyze_parsed(parsed, sql, catalog, declared, facts)
+    }
+
+    /// Like [`Self::analyze`], for a statement that has been parsed from `sql`.
+    pub fn analyze_parsed(
+        parsed: &pg::ParsedStatement,
+        sql: &str,
+        catalog: &Arc<CatalogSnapshot>,
+        declared: &[PgType],
+        facts: &pg::SessionSnapshot,
+    ) -> SqlResult<Self> {
         let located = |error| SqlError::located(error, sql);
-        let mut parsed = pg::parse(sql).map_err(located)?;
-        let (Some(parsed), true) = (parsed.pop(), parsed.is_empty()) else { return Err(unsupported()) };
         // Also load the types of the declared parameters into the analyser's catalog, since the text need not name
         // them.
         let types = declared.iter().filter_map(|pg_type| catalog.object(pg::oids::object_of(pg_type.oid())?));
@@ -74,19 +85,19 @@ impl QueryStatement {
             Kind::Code => {
                 let mut names = Arc::unwrap_or_clone(names);
                 let call =
-                    pg::parse(&names.add_code(&parsed, facts).map_err(located)?)?.pop().ok_or_else(unsupported)?;
+                    pg::parse(&names.add_code(parsed, facts).map_err(located)?)?.pop().ok_or_else(unsupported)?;
                 this.tag = Some("DO");
                 vec![(Statement::new(&call, Arc::new(names), &[], false, facts)?, true)]
             }
             Kind::Rows => {
-                match Statement::by_rules(&parsed, Arc::clone(&names), &declared, true, facts).map_err(located)? {
+                match Statement::by_rules(parsed, Arc::clone(&names), &declared, true, facts).map_err(located)? {
                     Some((products, original_types, no_copy)) => {
                         (types, this.no_copy) = (original_types, no_copy.map(SqlError::from));
                         products
                     }
                     None => {
                         this.tag = parsed.is_call().then_some("CALL");
-                        let statement = Statement::with_needed_types(&parsed, names, &declared, true, facts);
+                        let statement = Statement::with_needed_types(parsed, names, &declared, true, facts);
                         vec![(statement.map_err(located)?, true)]
                     }
                 }

@@ -113,6 +113,11 @@ fn depends_on_session(literal: &str, pg_type: PgType) -> bool {
     }
 }
 
+fn is_comparison(expr: &Expr) -> bool {
+    use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
+    matches!(expr, Expr::BinaryOp { op: Eq | NotEq | Lt | LtEq | Gt | GtEq, .. })
+}
+
 impl<'a> Compiler<'a> {
     /// Creates a compiler for expressions without columns.
     pub fn new(params: StatementInputs) -> Self {
@@ -171,6 +176,8 @@ impl<'a> Compiler<'a> {
                 _ => Err(CompileError::Unknown),
             },
             Expr::UnaryOp { op, expr } => self.unary(op, expr),
+            // sqlparser accepts `a < b < c`, which is a syntax error in PostgreSQL.
+            Expr::BinaryOp { left, .. } if is_comparison(expr) && is_comparison(left) => Err(CompileError::Unknown),
             Expr::BinaryOp { left, op, right } => self.binary(left, op, right),
             Expr::IsNull(input) => Ok(typed(self.is_null(input)?, PgType::Bool)),
             Expr::IsNotNull(input) => Ok(typed(Scalar::Not(Box::new(self.is_null(input)?)), PgType::Bool)),

@@ -96,7 +96,7 @@ const WALLS: &[(&str, &[&str], &str)] = &[
         "only the crates under server/ have sockets, and tests are clients",
     ),
     ("axum", &["server"], "only server has sockets"),
-    ("sqlparser", &["syntax", "ddl", "session"], "it reads key plans and transaction control; pg reads all DDL"),
+    ("sqlparser", &["syntax", "ddl", "session"], "it reads key plans and FlareDB's own syntax; pg reads the rest"),
     ("usearch", &["hnsw"], "it is C++, and the other crates build without it"),
     ("rocksdb", &["raftstore"], "one door to the disk"),
     ("librocksdb-sys", &["raftstore"], "one door to the disk"),

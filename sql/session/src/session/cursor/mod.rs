@@ -16,12 +16,9 @@ use catalog::{
 };
 use executor::forward_only;
 use gateway::thread;
-use pg::{CursorMotion, Fetch};
-use sqlparser::ast::{CloseCursor, Statement};
-use syntax::{
-    Command, DeclareStatement,
-    identifier::{folded, relation_name},
-};
+use pg::{CursorMotion, Fetch, control::ControlStatement};
+
+use syntax::{Command, DeclareStatement};
 
 use super::{
     RowBatch, Session, Step,
@@ -30,7 +27,7 @@ use super::{
         portal::{CursorOptions, HoldState, Portal, PreparedStatement, Progress, RunningStatement, Source, Tag},
     },
     query::{RunningQuery, query_portal::QueryRows},
-    utility::command::command_fields,
+    utility::control::show_fields,
 };
 use crate::session::host::tables::PreparedSource;
 use crate::{
@@ -62,7 +59,8 @@ impl Session {
         }
         self.portals.check_new_name(&cursor.name)?;
         // Force the executor. A key plan (direct key accesses) cannot scroll, nor lock rows only as they are fetched.
-        let command = if matches!(declare.query, Command::Sql(_)) { Command::Rows } else { declare.query.clone() };
+        let command =
+            if matches!(declare.query, Command::Sql(_)) { Command::Rows(None) } else { declare.query.clone() };
         let prepared = self.prepare_command(cursor.query.clone(), command, types)?;
         // As in PostgreSQL, `pg_cursors` shows the client's whole query string.
         let shown = if self.transaction.is_in_function() { text.to_owned() } else { self.backend.current_query() };
@@ -123,11 +121,9 @@ impl Session {
     pub(super) fn named_fields(&self, command: &Command) -> Option<Arc<[Field]>> {
         match command {
             Command::Fetch(fetch) if !fetch.moves => self.portals.get(&fetch.name)?.plan.fields.clone(),
-            Command::Sql(statement) => {
-                let Statement::Execute { name: Some(name), .. } = &**statement else {
-                    return command_fields(statement, &self.settings);
-                };
-                self.statements.get(&relation_name(name).ok()?.name)?.plan.fields.clone()
+            Command::Execute(execute) => self.statements.get(&execute.name)?.plan.fields.clone(),
+            Command::Control(statement) if let ControlStatement::Show(name) = &**statement => {
+                Some(show_fields(name, &self.settings))
             }
             _ => None,
         }
@@ -240,19 +236,6 @@ impl Session {
             (rows.values, rows.count) = (buffer.values, buffer.count as u64);
             result.map(|()| source.rows.position() <= source.rows.count())
         })
-    }
-
-    /// Runs CLOSE for one cursor or for all.
-    pub(super) fn close_cursor(&mut self, cursor: &CloseCursor) -> SqlResult<RunningStatement> {
-        match cursor {
-            CloseCursor::All => {
-                self.portals.close_all_cursors()?;
-                Ok(RunningStatement::done("CLOSE CURSOR ALL"))
-            }
-            CloseCursor::Specific { name } => {
-                self.portals.close_cursor(&folded(name)).map(|()| RunningStatement::done("CLOSE CURSOR"))
-            }
-        }
     }
 
     /// Reads and stores the remaining rows of the cursors that ROLLBACK TO would break. Called before setting a

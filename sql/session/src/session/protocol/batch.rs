@@ -10,7 +10,7 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use catalog::error::SqlResult;
-use sqlparser::ast::Statement;
+
 use syntax::Command;
 
 use super::simple::{Queue, SimpleStatement};
@@ -50,13 +50,7 @@ impl Batch {
     /// Creates a batch that can be retried as a whole, if there are at least two statements and all are queries or DML.
     /// Otherwise gives `queue` back as `Err`, to be run without such retries.
     pub(crate) fn new(queue: Box<Queue>, statements: Vec<SimpleStatement>) -> Result<Box<Self>, Box<Queue>> {
-        let rows = |parsed: &SimpleStatement| match &parsed.read {
-            ClassifiedStatement::Command(Command::Sql(statement)) => matches!(
-                **statement,
-                Statement::Query(_) | Statement::Insert(_) | Statement::Update { .. } | Statement::Delete(_)
-            ),
-            _ => false,
-        };
+        let rows = |parsed: &SimpleStatement| matches!(parsed.read, ClassifiedStatement::Command(Command::Sql(_)));
         if statements.len() < 2 || !statements.iter().all(rows) {
             return Err(queue);
         }

@@ -68,7 +68,7 @@ impl Session {
             return Err(SqlError::syntax("cannot insert multiple commands into a prepared statement"));
         }
         let prepared =
-            self.prepare_read(sql.to_owned(), utility::read(sql, &self.backend.database.name)?, declared.clone())?;
+            self.prepare_read(sql.to_owned(), utility::classify(sql, &self.backend.database.name)?, declared.clone())?;
         if let Some(analysis) = &prepared.analysis {
             let scope = self.settings.cache_scope(&analysis.catalog);
             self.node.planner.offer_text((sql, &prepared.command), &declared, &prepared.plan, analysis, scope);

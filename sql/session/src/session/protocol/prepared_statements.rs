@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use catalog::error::{SqlError, SqlResult, SqlState};
-use sqlparser::ast::Statement;
-use syntax::{Command, identifier::relation_name};
+
+use syntax::Command;
 
 use super::portal::{PreparedStatement, check_count};
 use crate::{
@@ -78,10 +78,11 @@ impl PreparedStatements {
                 // The statement under EXPLAIN ANALYZE is not planned yet, so assume that it modifies rows.
                 _ => LogClass::Mod,
             },
-            PlanKind::Command(_) => {
+            PlanKind::Execute(_) => {
                 of_rows(self.executed_by(prepared).is_some_and(|executed| executed.plan.changes_rows()))
             }
             PlanKind::Explain(_)
+            | PlanKind::Control(_)
             | PlanKind::Empty
             | PlanKind::Declare(_)
             | PlanKind::Prepare(_)
@@ -91,8 +92,7 @@ impl PreparedStatements {
 
     /// Returns the prepared statement that an EXECUTE names; `None` for any other statement.
     pub fn executed_by(&self, prepared: &PreparedStatement) -> Option<&PreparedStatement> {
-        let PlanKind::Command(command) = &prepared.plan.kind else { return None };
-        let Statement::Execute { name: Some(name), .. } = &**command else { return None };
-        self.get(&relation_name(name).ok()?.name).map(|executed| &**executed)
+        let PlanKind::Execute(execute) = &prepared.plan.kind else { return None };
+        self.0.get(&execute.name).map(|executed| &**executed)
     }
 }

@@ -224,7 +224,7 @@ fn parse_message(backend: &Backend, sql: &str) -> SqlResult<Queue> {
         characters += sql[at..begin].chars().count();
         at = begin;
         let before = u32::try_from(characters).unwrap_or(0);
-        let read = utility::read(text, &backend.database.name).map_err(|error| {
+        let read = utility::classify(text, &backend.database.name).map_err(|error| {
             let ended = sql[begin + text.len()..].starts_with(';');
             let error = if ended { error.before_semicolon(text) } else { error };
             error.shifted(before)

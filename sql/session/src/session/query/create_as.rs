@@ -11,7 +11,7 @@ use catalog::{
 use ddl::{table::materialized::Change, type_name};
 use futures::future::BoxFuture;
 use pg::ddl::{AlterAction, AlterTable, ColumnDefinition, CreateTable, CreateTableAs, Ddl, RelationName};
-use sqlparser::ast::Statement;
+
 use syntax::{Command, parse_one};
 
 use crate::session::{
@@ -108,8 +108,8 @@ impl Session {
         (types, params): (&[PgType], &[Datum]),
     ) -> SqlResult<(CreateTableAs, Vec<PgType>, Vec<Datum>)> {
         match parse_one(&create.query)? {
-            Command::Sql(statement) if matches!(*statement, Statement::Execute { .. }) => {
-                let (prepared, params) = self.executed(&statement).await?;
+            Command::Execute(execute) => {
+                let (prepared, params) = self.executed(&execute).await?;
                 let create = CreateTableAs { query: prepared.sql.to_string(), ..create.clone() };
                 Ok((create, prepared.plan.param_types.clone(), params))
             }

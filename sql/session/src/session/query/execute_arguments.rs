@@ -10,6 +10,7 @@ use catalog::{
 use executor::plan_cache::CachedQuery;
 use gateway::thread;
 use sqlparser::ast::{Expr, Value, visit_expressions_mut};
+use syntax::ExecuteArgument;
 use system::functions;
 
 use super::QueryOptions;
@@ -17,8 +18,11 @@ use crate::session::Session;
 
 /// Returns the SQL text of an argument. Strings are printed as `E'…'`, because sqlparser does not escape every quote
 /// in a plain string.
-fn text_of(argument: &Expr) -> String {
-    let mut argument = argument.clone();
+fn text_of(argument: &ExecuteArgument) -> String {
+    let mut argument = match argument {
+        ExecuteArgument::Tree(expr) => expr.clone(),
+        ExecuteArgument::Text(text) => return text.clone(),
+    };
     let _ = visit_expressions_mut(&mut argument, |part| {
         if let Expr::Value(literal) = part
             && let Value::SingleQuotedString(text) = &literal.value
@@ -45,7 +49,12 @@ impl Session {
 
     /// Computes the argument of EXECUTE for the parameter `number`, from 1, as a value of type `to`. Fails with 42804
     /// if no assignment cast gives that type, and with 0A000 for a subquery.
-    pub(crate) async fn planned_argument(&mut self, argument: &Expr, number: usize, to: PgType) -> SqlResult<Datum> {
+    pub(crate) async fn planned_argument(
+        &mut self,
+        argument: &ExecuteArgument,
+        number: usize,
+        to: PgType,
+    ) -> SqlResult<Datum> {
         thread::enter().await?;
         let query = loop {
             let (catalog, argument) = (self.snapshot(), text_of(argument));

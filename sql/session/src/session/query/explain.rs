@@ -21,7 +21,7 @@ use planner::{
     plan::{ColumnarOperator, Instrumentation},
 };
 use proto::KeyRange;
-use sqlparser::ast::Statement;
+
 use syntax::{Command, ExplainStatement, InnerStatement, check_no_parameters, parse_one, scalar::Env};
 
 use super::QueryOptions;
@@ -105,8 +105,8 @@ impl Session {
         let prepared = self.prepare_command(inner.sql.clone(), inner.command.clone(), types.to_vec());
         let prepared = prepared.map_err(|error| error.shifted(inner.at))?;
         let portal = match &inner.command {
-            Command::Sql(statement) if matches!(**statement, Statement::Execute { .. }) => {
-                self.executed(statement).await.map(|(prepared, params)| Portal::new(prepared, params))?
+            Command::Execute(execute) => {
+                self.executed(execute).await.map(|(prepared, params)| Portal::new(prepared, params))?
             }
             Command::Declare(declare) => {
                 let query =
@@ -134,7 +134,7 @@ impl Session {
         };
         let (create, types, params) = self.resolve_execute(&create, parameters).await?;
         let at = explain.inner.at + create.query_at as u32;
-        let mut inner = InnerStatement { sql: create.query.clone(), at, command: Command::Rows };
+        let mut inner = InnerStatement { sql: create.query.clone(), at, command: Command::Rows(None) };
         let (_, exists) = self.new_relation(&create.table)?;
         if !explain.options.analyze && !exists {
             return self.explain_inner(&inner, (&types, &params), explain.options).await;
@@ -265,7 +265,7 @@ impl Session {
 /// Returns the command in a form that is always planned for the executor, never as a key plan (direct key accesses).
 fn for_executor(command: &Command) -> Command {
     match command {
-        Command::Sql(statement) if !matches!(**statement, Statement::Execute { .. }) => Command::Rows,
+        Command::Sql(_) => Command::Rows(None),
         other => other.clone(),
     }
 }

@@ -147,8 +147,10 @@ impl Session {
         single: bool,
     ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            if !matches!(portal.plan.kind, PlanKind::Empty | PlanKind::Command(_) | PlanKind::Prepare(_))
-                && portal.prepared.utility.as_ref().is_none_or(|statement| statement.needs_thread())
+            if !matches!(
+                portal.plan.kind,
+                PlanKind::Empty | PlanKind::Control(_) | PlanKind::Execute(_) | PlanKind::Prepare(_)
+            ) && portal.prepared.utility.as_ref().is_none_or(|statement| statement.needs_thread())
             {
                 thread::enter().await?;
             }
@@ -159,11 +161,9 @@ impl Session {
                     Some(statement) => statement.run(self, single).await,
                     None => Err(SqlError::internal("a utility statement without its parse tree")),
                 },
-                PlanKind::Command(statement) if matches!(*statement, sqlparser::ast::Statement::Execute { .. }) => {
-                    Box::pin(self.execute_prepared(&statement, portal, single)).await
-                }
-                PlanKind::Command(statement) => match portal.plan.as_of.clone() {
-                    None => Box::pin(self.command(&statement, single)).await,
+                PlanKind::Execute(execute) => Box::pin(self.execute_prepared(&execute, portal, single)).await,
+                PlanKind::Control(statement) => match portal.plan.as_of.clone() {
+                    None => Box::pin(self.run_control(&statement, single)).await,
                     Some(moment) => Box::pin(self.command_as_of(&statement, single, &moment)).await,
                 },
                 PlanKind::Define(tag) => Box::pin(self.schema_change(SchemaStatement::Define(sql, tag), single)).await,
@@ -197,7 +197,7 @@ impl Session {
     pub async fn run_utility(&mut self, text: &str) -> SqlResult<u64> {
         let prepared = self.prepare_read(
             text.to_owned(),
-            crate::session::utility::read(text, &self.backend.database.name)?,
+            crate::session::utility::classify(text, &self.backend.database.name)?,
             Vec::new(),
         )?;
         if let count @ 1.. = prepared.plan.param_types.len() {

@@ -15,8 +15,8 @@ use catalog::{
     store,
     table_locks::Mode,
 };
+use pg::control::ControlStatement;
 use proto::Timestamp;
-use sqlparser::ast::Statement;
 use syntax::{AsOfTime, NEARBY};
 use table::write::Isolation;
 
@@ -86,12 +86,12 @@ impl Session {
     /// Runs a BEGIN or SET TRANSACTION with AS OF SYSTEM TIME, after which the transaction reads the data of that time.
     pub(crate) async fn command_as_of(
         &mut self,
-        statement: &Arc<Statement>,
+        statement: &ControlStatement,
         single: bool,
         moment: &AsOfTime,
     ) -> SqlResult<RunningStatement> {
         let begins = matches!(self.transaction.state, State::Idle);
-        let running = self.command(statement, single).await?;
+        let running = self.run_control(statement, single).await?;
         // Outside of a transaction block, SET TRANSACTION only raises a warning.
         if self.transaction.in_block() {
             let done = self.enter_past(moment, None).await;

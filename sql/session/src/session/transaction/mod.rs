@@ -3,6 +3,7 @@
 mod access_mode;
 mod as_of;
 mod constraints;
+mod control;
 mod old_snapshot;
 mod recording;
 pub(super) mod retry;

@@ -13,7 +13,10 @@ use std::sync::Arc;
 use catalog::error::SqlError;
 use executor::plan_cache::CachedQuery;
 use gateway::sequence::CurrentValues;
-use sqlparser::ast::Statement;
+use pg::{
+    control::{ControlStatement, TransactionControl},
+    settings::ModeScope,
+};
 
 use super::RoutineState;
 use super::Transaction;
@@ -70,15 +73,14 @@ pub(crate) fn is_repeatable_command(kind: &PlanKind) -> bool {
     match kind {
         PlanKind::Empty | PlanKind::Utility | PlanKind::Define(_) | PlanKind::CreateAs(_) => true,
         PlanKind::Key(_) | PlanKind::Query(_) | PlanKind::Declare(_) | PlanKind::Explain(_) => true,
-        PlanKind::Command(statement) => matches!(
-            **statement,
-            Statement::NOTIFY { .. }
-                | Statement::LISTEN { .. }
-                | Statement::UNLISTEN { .. }
-                | Statement::ShowVariable { .. }
-                | Statement::Set(_)
-        ),
-        PlanKind::Prepare(_) | PlanKind::Fetch(_) | PlanKind::Copy(_) => false,
+        PlanKind::Control(statement) => match &**statement {
+            ControlStatement::Transaction(TransactionControl::Modes(modes)) => modes.scope != ModeScope::Begin,
+            ControlStatement::Transaction(control) => matches!(control, TransactionControl::ImportSnapshot(_)),
+            ControlStatement::Notify { .. } | ControlStatement::Listen(_) | ControlStatement::Unlisten(_) => true,
+            ControlStatement::Show(_) => true,
+            ControlStatement::Discard(_) | ControlStatement::Deallocate(_) | ControlStatement::Close(_) => false,
+        },
+        PlanKind::Execute(_) | PlanKind::Prepare(_) | PlanKind::Fetch(_) | PlanKind::Copy(_) => false,
     }
 }
 

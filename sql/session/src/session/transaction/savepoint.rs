@@ -14,7 +14,7 @@ use table::write::recorder::ChangeRecorder;
 
 use super::Transaction;
 use super::{ChangedSettings, OpenTransaction, Savepoint, State};
-use crate::session::{Session, TransactionStatus, protocol::portal::RunningStatement, query::run::guarded};
+use crate::session::{Session, TransactionStatus, query::run::guarded};
 
 /// Maximum number of savepoints that a transaction holds at a time. Each may keep a few kilobytes of settings.
 const MAX_SAVEPOINTS: usize = 100_000;
@@ -30,7 +30,7 @@ fn position(open: &OpenTransaction, name: &str) -> SqlResult<usize> {
 
 impl Transaction {
     /// Fails with 25P01 outside of a transaction block.
-    fn check_in_block(&self, command: &str) -> SqlResult<()> {
+    pub(super) fn check_in_block(&self, command: &str) -> SqlResult<()> {
         if self.in_block() {
             return Ok(());
         }
@@ -49,13 +49,6 @@ impl Transaction {
 }
 
 impl Session {
-    /// Runs SAVEPOINT. Fails with 25P01 outside of a transaction block.
-    pub(crate) async fn savepoint(&mut self, name: String) -> SqlResult<RunningStatement> {
-        self.transaction.check_in_block("SAVEPOINT")?;
-        self.place_savepoint(name).await?;
-        Ok(RunningStatement::done("SAVEPOINT"))
-    }
-
     /// Sets a savepoint. Unlike the SAVEPOINT statement, this also works outside of a transaction block.
     pub(crate) async fn place_savepoint(&mut self, name: String) -> SqlResult<()> {
         self.materialize_cursors().await?;
@@ -95,13 +88,6 @@ impl Session {
         Ok(())
     }
 
-    /// Runs RELEASE, which removes the savepoint and all later ones.
-    pub(crate) fn release(&mut self, name: &str) -> SqlResult<RunningStatement> {
-        self.transaction.check_in_block("RELEASE SAVEPOINT")?;
-        self.forget_savepoint(name)?;
-        Ok(RunningStatement::done("RELEASE"))
-    }
-
     /// Removes a savepoint and all later ones, and keeps the changes made since.
     pub(crate) fn forget_savepoint(&mut self, name: &str) -> SqlResult<()> {
         let open = self.open(false)?;
@@ -117,14 +103,7 @@ impl Session {
         Ok(())
     }
 
-    /// Runs ROLLBACK TO, which also recovers a failed transaction.
-    pub(crate) async fn roll_back_to(&mut self, name: &str) -> SqlResult<RunningStatement> {
-        self.transaction.check_in_block("ROLLBACK TO SAVEPOINT")?;
-        self.return_to_savepoint(name).await?;
-        Ok(RunningStatement::done("ROLLBACK"))
-    }
-
-    /// Undoes everything that the transaction has done since the named savepoint.
+    /// Undoes everything that the transaction has done since the named savepoint. This recovers a failed transaction.
     pub(crate) async fn return_to_savepoint(&mut self, name: &str) -> SqlResult<()> {
         let (at, schema, pending) = match &self.transaction.state {
             State::Open(open) | State::Failed { kept: Some(open), .. } => {

@@ -1,24 +1,20 @@
 //! The parts of SERIALIZABLE that the session implements: safe snapshots for DEFERRABLE transactions (PostgreSQL
 //! manual, SET TRANSACTION), and conflicts with concurrent schema changes.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
     store,
 };
-use futures::future::BoxFuture;
 use gateway::{Gateway, backend::Backend};
 use kv::Txn;
-use pg::settings::{ModeScope, TransactionModes};
 use proto::wire::SessionStatus;
-use syntax::parse::transaction_control;
+
 use table::write::Isolation;
 
 use super::OpenTransaction;
-use crate::session::{
-    Session, protocol::portal::RunningStatement, settings::log_settings::LogClass, utility::UtilityStatement,
-};
+use crate::session::Session;
 
 /// The first pause between polls while a DEFERRABLE transaction waits for writers to end. It doubles each time.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
@@ -60,26 +56,6 @@ pub(crate) async fn read_enum_definitions(txn: &Txn, ids: &BTreeSet<u32>) -> Sql
         }
     }
     Ok(())
-}
-
-/// Runs a BEGIN, SET TRANSACTION or similar statement with `[NOT] DEFERRABLE`, an option that sqlparser lacks.
-impl UtilityStatement for TransactionModes {
-    fn log_class(&self) -> LogClass {
-        LogClass::All
-    }
-    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(async move {
-            let running = session.command(&Arc::new(transaction_control(self)), single).await?;
-            match (self.deferrable, self.scope) {
-                (Some(on), ModeScope::Session) => {
-                    session.assign("default_transaction_deferrable", Some(if on { "on" } else { "off" }), false)?
-                }
-                (Some(on), _) if session.transaction.in_block() => session.open(false)?.set_deferrable(on)?,
-                _ => {}
-            }
-            Ok(running)
-        })
-    }
 }
 
 impl Session {

@@ -8,7 +8,7 @@ use gateway::{Gateway, backend::Backend};
 use proto::Timestamp;
 use table::write::Isolation;
 
-use crate::session::{Session, protocol::portal::RunningStatement};
+use crate::session::Session;
 
 fn identifier(pid: u32, ts: Timestamp) -> String {
     format!("{pid:08X}-{:016X}-1", ts.0)
@@ -38,7 +38,7 @@ impl Session {
 
     /// Runs SET TRANSACTION SNAPSHOT. Fails with 22023 unless the exporting transaction is still open, and with 0A000
     /// if it is in another database.
-    pub(crate) async fn import_snapshot(&mut self, identifier: &str) -> SqlResult<RunningStatement> {
+    pub(crate) async fn import_snapshot(&mut self, identifier: &str) -> SqlResult<()> {
         let open = self.open(false)?;
         if open.txn.is_some() || open.pending.is_some() || !open.savepoints.is_empty() {
             let message = "SET TRANSACTION SNAPSHOT must be called before any query";
@@ -75,7 +75,7 @@ impl Session {
         if exporter.exported_snapshot == ts.0 {
             self.backend.set_slot_snapshot();
         }
-        Ok(RunningStatement::done("SET"))
+        Ok(())
     }
 }
 

@@ -1,6 +1,6 @@
-//! Runs the commands that are neither queries nor DML: transaction control, SET and SHOW, DDL, PREPARE and EXECUTE.
+//! Runs schema changes, SET, PREPARE and EXECUTE.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::sync::Arc;
 
 use catalog::{
     CatalogSnapshot,
@@ -8,7 +8,7 @@ use catalog::{
     error::{Severity, SqlError, SqlResult, SqlState},
     planted::Planted,
     table_locks::Mode,
-    types::{Datum, FormatSettings, PgType},
+    types::{Datum, FormatSettings},
 };
 use ddl::{
     PendingDdl,
@@ -24,15 +24,11 @@ use ddl::{
     table::{alter_table, materialized, rewrite::LateLock, truncate},
 };
 use futures::FutureExt;
-use gateway::notification::Change;
 use pg::{access::AccessChange, ddl::Ddl, settings::SetStatement};
-use sqlparser::ast::{
-    DiscardObject, Ident, Set, Statement, TransactionAccessMode, TransactionIsolationLevel, TransactionMode,
-};
+
 use syntax::{
-    InnerStatement, PrepareStatement,
-    identifier::{folded, relation_name},
-    scalar::{Compiler, StatementInputs},
+    ExecuteArgument, ExecuteStatement, InnerStatement, PrepareStatement,
+    scalar::{CompileError, Compiler, StatementInputs},
 };
 use table::write::Isolation;
 
@@ -40,17 +36,13 @@ use crate::session::functions::xid;
 use crate::session::host::tables::PreparedSource;
 use crate::session::transaction;
 use crate::{
-    field::Field,
     plan::PlanKind,
     session::{
-        Session, TransactionStatus,
+        Session,
         functions::is_transaction_mode,
         host::evaluator::SessionEvaluator,
-        protocol::{
-            portal::{Portal, PreparedStatement, RunningStatement, Tag, no_statement},
-            step::{RowBatch, RowShape},
-        },
-        settings::{ROLE, SESSION_AUTHORIZATION, Settings, descriptions::short_description},
+        protocol::portal::{Portal, PreparedStatement, RunningStatement},
+        settings::Settings,
         transaction::retry::Checkpoint,
     },
 };
@@ -119,110 +111,7 @@ pub(crate) async fn settle(
 }
 
 impl Session {
-    /// Runs a command. `single` means that it is alone in its message and outside of a transaction. The futures of rare
-    /// or large commands are boxed, to keep this future small for BEGIN and COMMIT.
-    pub(crate) async fn command(&mut self, statement: &Arc<Statement>, single: bool) -> SqlResult<RunningStatement> {
-        if !single && matches!(**statement, Statement::Set(_)) {
-            // Open the implicit transaction, so that the SET is rolled back if a later statement fails.
-            self.open(false)?;
-        }
-        match &**statement {
-            Statement::StartTransaction { modes, .. } => self.begin(modes),
-            Statement::Commit { chain, .. } => self.end_block(true, *chain).await,
-            Statement::Rollback { chain, savepoint: None } => self.end_block(false, *chain).await,
-            Statement::Rollback { savepoint: Some(name), .. } => Box::pin(self.roll_back_to(&folded(name))).await,
-            Statement::Savepoint { name } => Box::pin(self.savepoint(folded(name))).await,
-            Statement::ReleaseSavepoint { name } => self.release(&folded(name)),
-            Statement::Set(Set::SetTransaction { snapshot: Some(identifier), .. }) => {
-                Box::pin(self.import_snapshot(identifier.to_string().trim_matches('\''))).await
-            }
-            Statement::Set(Set::SetTransaction { modes, session, .. }) => {
-                self.set_characteristics(modes, *session).map(|()| RunningStatement::done("SET"))
-            }
-            Statement::ShowVariable { variable } => self.show(variable),
-            Statement::Discard { object_type } => Box::pin(self.discard(object_type)).await,
-            Statement::Deallocate { name, .. } => self.deallocate(name),
-            Statement::NOTIFY { channel, payload } => {
-                self.open(false)?;
-                self.backend.pending.lock().notify(&folded(channel), payload.as_deref().unwrap_or_default())?;
-                Ok(RunningStatement::done("NOTIFY"))
-            }
-            Statement::LISTEN { channel } => self.listening("LISTEN", Change::Listen(folded(channel))),
-            Statement::UNLISTEN { channel } if channel.value == "*" && channel.quote_style.is_none() => {
-                self.listening("UNLISTEN", Change::UnlistenAll)
-            }
-            Statement::UNLISTEN { channel } => self.listening("UNLISTEN", Change::Unlisten(folded(channel))),
-            Statement::Close { cursor } => self.close_cursor(cursor),
-            other => Err(unsupported(other)),
-        }
-    }
-
-    fn begin(&mut self, modes: &[TransactionMode]) -> SqlResult<RunningStatement> {
-        if self.transaction.status() == TransactionStatus::InTransaction {
-            let message = "there is already a transaction in progress";
-            self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::ACTIVE_SQL_TRANSACTION, message));
-        }
-        self.open(true)?.explicit = true;
-        self.set_modes(modes)?;
-        Ok(RunningStatement::done("BEGIN"))
-    }
-
-    /// Applies the modes of BEGIN or SET TRANSACTION. Fails with 25001 for a change of the isolation level after the
-    /// first query.
-    fn set_modes(&mut self, modes: &[TransactionMode]) -> SqlResult<()> {
-        for mode in modes {
-            match mode {
-                TransactionMode::AccessMode(access) => {
-                    self.set_read_only(*access == TransactionAccessMode::ReadOnly)?
-                }
-                TransactionMode::IsolationLevel(level) => {
-                    self.open(false)?.set_isolation(Isolation::named(level_name(level))?)?
-                }
-            }
-        }
-        Ok(())
-    }
-
-    async fn end_block(&mut self, commit: bool, chain: bool) -> SqlResult<RunningStatement> {
-        let status = self.transaction.status();
-        if status == TransactionStatus::Idle {
-            if chain {
-                let message = format!(
-                    "{} AND CHAIN can only be used in transaction blocks",
-                    if commit { "COMMIT" } else { "ROLLBACK" }
-                );
-                return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
-            }
-            let message = "there is no transaction in progress";
-            self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
-        }
-        let commit = commit && status != TransactionStatus::Failed;
-        if commit {
-            self.hold_cursors().await?
-        } else {
-            self.portals.close_unheld()
-        }
-        self.end_transaction(commit, chain).await?;
-        Ok(RunningStatement::done(if commit { "COMMIT" } else { "ROLLBACK" }))
-    }
-
-    /// Commits or rolls back. With `chain`, starts a new transaction with the same modes.
-    pub(crate) async fn end_transaction(&mut self, commit: bool, chain: bool) -> SqlResult<()> {
-        let (explicit, modes) = (self.transaction.in_block(), self.transaction.modes().filter(|_| chain));
-        if commit {
-            self.commit().await?;
-        } else {
-            self.rollback();
-            Box::pin(self.transaction.locks_released(&self.backend)).await;
-        }
-        if let Some(modes) = modes {
-            let open = self.open(explicit)?;
-            (open.isolation, open.read_only, open.deferrable) = (modes.isolation, modes.read_only, modes.deferrable);
-        }
-        Ok(())
-    }
-
-    fn reset_all(&mut self) {
+    pub(super) fn reset_all(&mut self) {
         self.schema_changes += 1;
         self.transaction.before_setting(&self.settings);
         if let Some(changed) = self.transaction.open().and_then(|open| open.settings.as_mut()) {
@@ -230,31 +119,6 @@ impl Session {
         }
         let changes = self.settings.reset_all();
         self.outbox.add_parameter_changes(changes);
-    }
-
-    /// Runs SET TRANSACTION, or with `of_session` SET SESSION CHARACTERISTICS.
-    fn set_characteristics(&mut self, modes: &[TransactionMode], of_session: bool) -> SqlResult<()> {
-        if of_session {
-            return modes.iter().try_for_each(|mode| {
-                let (name, value) = match mode {
-                    TransactionMode::AccessMode(TransactionAccessMode::ReadOnly) => {
-                        ("default_transaction_read_only", "on")
-                    }
-                    TransactionMode::AccessMode(_) => ("default_transaction_read_only", "off"),
-                    TransactionMode::IsolationLevel(level) => ("default_transaction_isolation", level_name(level)),
-                };
-                self.assign(name, Some(value), false)
-            });
-        }
-        if self.transaction.status() != TransactionStatus::Idle
-            || self.transaction.is_in_function()
-            || transaction::in_implicit_block(&self.backend)
-        {
-            return self.set_modes(modes);
-        }
-        let message = "SET TRANSACTION can only be used in transaction blocks";
-        self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
-        Ok(())
     }
 
     /// Runs SET or RESET. `single` means that it is alone in its message and outside of a transaction.
@@ -296,85 +160,27 @@ impl Session {
         }
     }
 
-    fn show(&mut self, variable: &[Ident]) -> SqlResult<RunningStatement> {
-        let name = show_name(variable);
-        let runs = self.node.planner_runs().to_string();
-        let rows: Vec<Vec<Datum>> = match name.to_lowercase().as_str() {
-            "all" => {
-                let description = |name: &str| short_description(name).map_or(Datum::Null, Datum::text);
-                let row = |(name, value): (&str, &str)| vec![Datum::text(name), Datum::text(value), description(name)];
-                self.seen_settings()?.all().map(row).collect()
-            }
-            "flaredb.planner_runs" => vec![vec![Datum::text(runs)]],
-            _ => vec![vec![Datum::text(self.seen_settings()?.show(name)?)]],
-        };
-        Ok(text_rows(&self.settings.format, "SHOW", rows))
-    }
-
-    /// Queues a LISTEN or UNLISTEN, which takes effect at COMMIT.
-    fn listening(&mut self, tag: &str, change: Change) -> SqlResult<RunningStatement> {
-        self.open(false)?;
-        self.backend.pending.lock().change(change);
-        Ok(RunningStatement::done(tag))
-    }
-
-    async fn discard(&mut self, object: &DiscardObject) -> SqlResult<RunningStatement> {
-        match object {
-            DiscardObject::ALL => {
-                self.transaction.check_top_level("DISCARD ALL", &self.backend)?;
-                [SESSION_AUTHORIZATION, ROLE].into_iter().try_for_each(|name| self.assign(name, None, false))?;
-                self.statements.clear();
-                self.portals.clear();
-                self.backend.sequences.forget();
-                self.backend.advisory.unlock_all().await;
-                self.gateway.channels().unlisten(self.backend.pid, None);
-                self.reset_all();
-                self.drop_temporary().await;
-                Ok(RunningStatement::done("DISCARD ALL"))
-            }
-            DiscardObject::PLANS => {
-                self.statements.discard_plans();
-                Ok(RunningStatement::done("DISCARD PLANS"))
-            }
-            DiscardObject::SEQUENCES => {
-                self.backend.sequences.forget();
-                Ok(RunningStatement::done("DISCARD SEQUENCES"))
-            }
-            DiscardObject::TEMP => {
-                self.drop_temporary().await;
-                Ok(RunningStatement::done("DISCARD TEMP"))
-            }
-        }
-    }
-
-    fn deallocate(&mut self, name: &Ident) -> SqlResult<RunningStatement> {
-        if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("all") {
-            self.statements.clear();
-            return Ok(RunningStatement::done("DEALLOCATE ALL"));
-        }
-        let name = folded(name);
-        match self.statements.remove(&name) {
-            Some(_) => Ok(RunningStatement::done("DEALLOCATE")),
-            None => Err(no_statement(&name)),
-        }
-    }
-
     /// Resolves an EXECUTE to its prepared statement and parameter values.
-    pub(crate) async fn executed(&mut self, statement: &Statement) -> SqlResult<(Arc<PreparedStatement>, Vec<Datum>)> {
-        let Statement::Execute { name: Some(name), parameters, .. } = statement else {
-            return Err(unsupported(statement));
-        };
-        let name = relation_name(name)?.name;
-        let prepared = self.statement(&name)?;
+    pub(crate) async fn executed(
+        &mut self,
+        execute: &ExecuteStatement,
+    ) -> SqlResult<(Arc<PreparedStatement>, Vec<Datum>)> {
+        let ExecuteStatement { name, arguments } = execute;
+        let prepared = self.statement(name)?;
         let types = &prepared.plan.param_types;
-        if parameters.len() != types.len() {
+        if arguments.len() != types.len() {
             return Err(SqlError::syntax(format!("wrong number of parameters for prepared statement \"{name}\""))
-                .with_detail(format!("Expected {} parameters but got {}.", types.len(), parameters.len())));
+                .with_detail(format!("Expected {} parameters but got {}.", types.len(), arguments.len())));
         }
-        let mut params = Vec::with_capacity(parameters.len());
+        let mut params = Vec::with_capacity(arguments.len());
         let now_us = self.gateway.config().clock.wall_us() as i64;
-        for (argument, pg_type) in parameters.iter().zip(types) {
-            let scalar = Compiler::new(StatementInputs::default()).assigned(argument, pg_type.plain(), "parameter");
+        for (argument, pg_type) in arguments.iter().zip(types) {
+            let scalar = match argument {
+                ExecuteArgument::Tree(expr) => {
+                    Compiler::new(StatementInputs::default()).assigned(expr, pg_type.plain(), "parameter")
+                }
+                ExecuteArgument::Text(_) => Err(CompileError::Unknown),
+            };
             params.push(match scalar.map_err(|refusal| refusal.into_error("this argument of EXECUTE")) {
                 Ok(scalar) => scalar.eval(&syntax::scalar::Env {
                     row: &[],
@@ -396,11 +202,11 @@ impl Session {
     /// Runs an SQL EXECUTE, which is the statement of the portal `outer`.
     pub(crate) async fn execute_prepared(
         &mut self,
-        statement: &Statement,
+        execute: &ExecuteStatement,
         outer: &mut Portal,
         single: bool,
     ) -> SqlResult<RunningStatement> {
-        let (prepared, params) = self.executed(statement).await?;
+        let (prepared, params) = self.executed(execute).await?;
         let runs = matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_) | PlanKind::Empty);
         if !runs {
             return Err(SqlError::unsupported("EXECUTE of a statement that is no query or change"));
@@ -852,53 +658,4 @@ impl Session {
                 .map(|()| Vec::new()),
         }
     }
-}
-
-/// Returns an isolation level's name as the settings spell it.
-fn level_name(level: &TransactionIsolationLevel) -> &'static str {
-    match level {
-        TransactionIsolationLevel::ReadUncommitted => "read uncommitted",
-        TransactionIsolationLevel::ReadCommitted => "read committed",
-        TransactionIsolationLevel::RepeatableRead | TransactionIsolationLevel::Snapshot => "repeatable read",
-        TransactionIsolationLevel::Serializable => "serializable",
-    }
-}
-
-/// Returns the result columns of a SHOW statement; `None` for any other statement.
-pub(crate) fn command_fields(statement: &Statement, settings: &Settings) -> Option<Arc<[Field]>> {
-    match statement {
-        Statement::ShowVariable { variable } => {
-            let name = show_name(variable);
-            if name.eq_ignore_ascii_case("all") {
-                return Some(Arc::new(
-                    ["name", "setting", "description"].map(|name| Field::computed(name, PgType::Text)),
-                ));
-            }
-            Some(Arc::new([Field::computed(settings.spelling(name), PgType::Text)]))
-        }
-        _ => None,
-    }
-}
-
-/// Returns the name of the setting that a SHOW statement asks for.
-fn show_name(variable: &[Ident]) -> &str {
-    variable.first().map_or("", |name| name.value.as_str())
-}
-
-/// Returns error 0A000 for a statement that is not implemented.
-fn unsupported(statement: &Statement) -> SqlError {
-    SqlError::unsupported(syntax::parse::shown(statement))
-}
-
-/// Returns a completed statement with this command tag and these rows, whose columns are all of type text.
-fn text_rows(format: &FormatSettings, tag: &str, rows: Vec<Vec<Datum>>) -> RunningStatement {
-    let width = rows.first().map_or(1, Vec::len);
-    let types = vec![PgType::Text.plain(); width];
-    let shape = Arc::new(RowShape { types, settings: format.clone() });
-    let mut running = RunningStatement::with_tag(Tag::Fixed(tag.to_owned()));
-    let count = rows.len();
-    let datums = rows.into_iter().flatten().collect();
-    running.ready = VecDeque::from([RowBatch::from_datums(Arc::clone(&shape), count, datums)]);
-    running.shape = shape;
-    running
 }

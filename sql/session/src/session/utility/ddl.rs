@@ -1,4 +1,4 @@
-//! Dispatches DDL and other utility statements to their implementations, by the node type of their parse tree.
+//! Runs DDL for tables, publications and event triggers, and LOCK TABLE.
 
 use std::sync::Arc;
 
@@ -8,86 +8,20 @@ use catalog::{
 };
 use ddl::table::{alter_table, definition};
 use futures::future::BoxFuture;
-use pg::{
-    access::AccessStatement,
-    ddl::{
-        AlterAction, AlterTable, ColumnValue, CreateTable, Ddl, DetachMode, EventTriggerStatement, Lock,
-        PublicationStatement, Utility,
-    },
-    domains::AlterDomain,
+use pg::ddl::{
+    AlterAction, AlterTable, ColumnValue, CreateTable, Ddl, DetachMode, EventTriggerStatement, Lock,
+    PublicationStatement,
 };
-use syntax::{Command, operator_chains};
+use syntax::Command;
 
-use super::{
-    ClassifiedStatement, UtilityStatement, command::SchemaStatement, materialized::CreateMaterializedView, shared,
-};
+use super::{ClassifiedStatement, UtilityStatement, command::SchemaStatement};
 use crate::session::{Session, protocol::portal::RunningStatement, settings::log_settings::LogClass};
 
 /// A parsed statement together with its SQL text.
 #[derive(Debug)]
-struct WithText<T> {
-    statement: T,
-    sql: String,
-}
-
-/// A statement that has valid syntax but cannot run, with its error. The error is raised only when the statement's turn
-/// comes, after the earlier statements of the same Query message have run.
-#[derive(Debug)]
-struct RejectedStatement(SqlError);
-
-/// Classifies the parsed statement `sql` of a session in `database`. Any error is deferred until the statement runs.
-pub(super) fn read(parsed: &pg::ParsedStatement, sql: &str, database: &str) -> ClassifiedStatement {
-    dispatch(parsed, sql, database)
-        .unwrap_or_else(|error| ClassifiedStatement::Utility(shared(RejectedStatement(error))))
-}
-
-fn dispatch(parsed: &pg::ParsedStatement, sql: &str, database: &str) -> SqlResult<ClassifiedStatement> {
-    type Reader = fn(&pg::ParsedStatement) -> pg::Result<Option<Arc<dyn UtilityStatement>>>;
-    const READERS: &[Reader] = &[
-        |parsed| Ok(pg::settings::SetStatement::of(parsed)?.map(shared)),
-        |parsed| Ok(pg::settings::FromCurrent::of(parsed).map(shared)),
-        |parsed| Ok(pg::ddl::DropOfNothing::of(parsed).map(shared)),
-        |parsed| Ok(pg::settings::TransactionModes::of(parsed).map(shared)),
-        |parsed| Ok(AccessStatement::of(parsed)?.map(shared)),
-        |parsed| Ok(AlterDomain::of(parsed)?.map(shared)),
-        |parsed| Ok(pg::DatabaseStatement::of(parsed)?.map(shared)),
-        |parsed| Ok(pg::RoleStatement::of(parsed)?.map(shared)),
-        |parsed| Ok(EventTriggerStatement::of(parsed)?.map(shared)),
-        |parsed| Ok(pg::ddl::SubscriptionStatement::of(parsed)?.map(shared)),
-    ];
-    let located = |error| SqlError::located(error, sql);
-    if let Some(own) = READERS.iter().find_map(|reader| reader(parsed).transpose()) {
-        return own.map(ClassifiedStatement::Utility).map_err(located);
-    }
-    if let Some(own) = PublicationStatement::of(parsed, database).map_err(located)? {
-        return Ok(ClassifiedStatement::Utility(shared(own)));
-    }
-    Ok(ClassifiedStatement::Utility(match Utility::of(parsed, database).map_err(located)? {
-        Some(Utility::Define(tag)) => return Ok(ClassifiedStatement::Command(Command::Define(tag))),
-        Some(Utility::CreateTableAs(create)) => {
-            return Ok(ClassifiedStatement::Command(Command::CreateAs(create.into())));
-        }
-        Some(Utility::Ddl(ddl)) => {
-            // Limit the length of operator chains (`a + b + …`) as for a query. The table's expressions, such as
-            // defaults, are later parsed by the same code as queries.
-            operator_chains::check_text(sql, 1)?;
-            shared(WithText { statement: *ddl, sql: sql.to_owned() })
-        }
-        Some(Utility::CreateMaterializedView(create)) => shared(CreateMaterializedView(*create)),
-        Some(Utility::Refresh(refresh)) => shared(refresh),
-        Some(Utility::Lock(statement)) => shared(WithText { statement, sql: sql.to_owned() }),
-        Some(Utility::SetConstraints(set)) => shared(set),
-        None => {
-            let verb = parsed.text().split_whitespace().next().unwrap_or_default();
-            return Err(SqlError::unsupported(format!("this form of {}", verb.to_uppercase())));
-        }
-    }))
-}
-
-impl UtilityStatement for RejectedStatement {
-    fn run<'a>(&'a self, _: &'a mut Session, _: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(async { Err(self.0.clone()) })
-    }
+pub(super) struct WithText<T> {
+    pub statement: T,
+    pub sql: String,
 }
 
 impl UtilityStatement for PublicationStatement {
@@ -121,7 +55,7 @@ impl UtilityStatement for pg::settings::FromCurrent {
             let settings = session.seen_settings()?;
             let values = self.names.iter().map(|name| settings.show(name).map(str::to_owned));
             let sql = self.with_values(&values.collect::<SqlResult<Vec<_>>>()?);
-            match super::read(&sql, &session.facts().database)? {
+            match super::classify(&sql, &session.facts().database)? {
                 ClassifiedStatement::Utility(statement) => statement.run(session, single).await,
                 ClassifiedStatement::Command(Command::Define(tag)) => {
                     session.schema_change(SchemaStatement::Define(&sql, tag), single).await

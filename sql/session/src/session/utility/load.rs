@@ -1,29 +1,18 @@
 //! LOAD. PL/pgSQL and the extensions are part of FlareDB, so loading their libraries only reserves the names of their
 //! settings. Any other library fails with 0A000.
 
-use std::sync::Arc;
-
 use catalog::{
     access::denied,
     error::{Severity, SqlError, SqlResult, SqlState},
 };
 use futures::future::BoxFuture;
 
-use super::{UtilityStatement, shared};
+use super::UtilityStatement;
 use crate::session::{Session, protocol::portal::RunningStatement, settings::log_settings::LogClass};
 
 /// A LOAD statement, with the name of the library's file.
 #[derive(Debug)]
-struct LoadStatement(String);
-
-pub(super) fn read(sql: &str, _: &str) -> SqlResult<Option<Arc<dyn UtilityStatement>>> {
-    let parsed = pg::parse(sql).map_err(|error| SqlError::located(error, sql))?;
-    Ok(if let [one] = &parsed[..] {
-        pg::settings::loaded_file(one).map(|file| shared(LoadStatement(file)))
-    } else {
-        None
-    })
-}
+pub(super) struct LoadStatement(pub String);
 
 impl UtilityStatement for LoadStatement {
     fn log_class(&self) -> LogClass {

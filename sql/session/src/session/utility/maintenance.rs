@@ -24,7 +24,7 @@ use table::{
     statistics::{AnalyzeOptions, distribution::DEFAULT_TARGET, partitioned::store_row_counts},
 };
 
-use super::{UtilityStatement, command::SchemaStatement, shared};
+use super::{UtilityStatement, command::SchemaStatement};
 use crate::session::protocol::outbox::Outbox;
 use crate::session::transaction::table_locks;
 use crate::session::{
@@ -36,10 +36,6 @@ use crate::session::{
 
 const PG_CATALOG: &str = "pg_catalog";
 const CLUSTER: &str = "CLUSTER";
-
-pub(super) fn read(sql: &str, _: &str) -> SqlResult<Option<Arc<dyn UtilityStatement>>> {
-    Maintenance::parse(sql).map(|statement| Some(shared(statement))).map_err(|error| SqlError::located(error, sql))
-}
 
 impl UtilityStatement for Maintenance {
     fn log_class(&self) -> LogClass {

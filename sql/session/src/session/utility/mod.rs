@@ -1,11 +1,13 @@
 //! Utility statements (DDL, VACUUM and the like), which run without the planner and the executor. To add one, add a
-//! file here and an entry in [`READERS`] or `ddl::dispatch`.
+//! file here and an arm in [`dispatch`].
 
 mod access;
 pub mod command;
+pub(super) mod control;
 mod database;
 mod database_copy;
 mod ddl;
+mod dispatch;
 mod dry_run;
 pub(super) mod event_triggers;
 mod load;
@@ -20,19 +22,17 @@ mod two_phase;
 
 use std::{fmt, sync::Arc};
 
-use catalog::{
-    error::{SqlResult, SqlState},
-    snapshot::placement,
-};
+use catalog::{error::SqlResult, snapshot::placement};
 use futures::future::BoxFuture;
 use pg::{
     ddl::SetConstraints,
     domains::AlterDomain,
     settings::{Assignment, SetStatement},
 };
-use syntax::{Command, SplitStatement, namespace_grant, parse::check_size, parse_one, split::skip_blank, split_points};
+use syntax::{Command, SplitStatement};
 
 use self::command::SchemaStatement;
+pub(super) use self::dispatch::classify;
 use super::{
     Session,
     protocol::portal::RunningStatement,
@@ -70,50 +70,8 @@ pub enum ClassifiedStatement {
     Command(Command),
 }
 
-/// A parser for one kind of utility statement; returns `None` for other kinds. Its arguments are the statement's full
-/// text, and the same text without leading blanks and comments.
-type Reader = fn(&str, &str) -> SqlResult<Option<Arc<dyn UtilityStatement>>>;
-
-/// The parsers of utility statements, each with the first keywords that it handles.
-const READERS: &[(&[&str], Reader)] = &[
-    (&["PREPARE", "COMMIT", "ROLLBACK"], two_phase::read),
-    (&["SET", "RESET"], read_set),
-    (&["VACUUM", "ANALYZE", "ANALYSE", "CLUSTER", "CHECKPOINT"], maintenance::read),
-    (&["REINDEX"], reindex::read),
-    (&["LOAD"], load::read),
-];
-
-/// Reads SET and RESET by PostgreSQL's grammar. Errors are left to [`parse_one`], which also knows AS OF SYSTEM TIME.
-fn read_set(sql: &str, _: &str) -> SqlResult<Option<Arc<dyn UtilityStatement>>> {
-    let parsed = pg::parse(sql).unwrap_or_default();
-    Ok(if let [one] = &parsed[..] { SetStatement::of(one).ok().flatten().map(shared) } else { None })
-}
-
 fn shared<T: UtilityStatement + 'static>(statement: T) -> Arc<dyn UtilityStatement> {
     Arc::new(statement)
-}
-
-/// Parses one statement for a session in `database`. Fails with 42601 or 0A000.
-pub(super) fn read(sql: &str, database: &str) -> SqlResult<ClassifiedStatement> {
-    let body = skip_blank(sql);
-    let word = body.split(|letter: char| !letter.is_ascii_alphabetic()).next().unwrap_or_default().to_ascii_uppercase();
-    for (_, reader) in READERS.iter().filter(|(words, _)| words.contains(&word.as_str())) {
-        check_size(sql)?;
-        if let Some(own) = reader(sql, body)? {
-            return Ok(ClassifiedStatement::Utility(own));
-        }
-    }
-    match parse_one(sql) {
-        Ok(Command::Utility(parsed)) => Ok(ddl::read(&parsed, sql, database)),
-        // PostgreSQL's grammar has no SPLIT clause.
-        Err(error) if error.sqlstate == SqlState::SYNTAX_ERROR && matches!(&*word, "CREATE" | "ALTER") => {
-            split_points::parse(sql, database)?.map(|split| ClassifiedStatement::Utility(shared(split))).ok_or(error)
-        }
-        Err(error) if error.sqlstate == SqlState::SYNTAX_ERROR && matches!(&*word, "GRANT" | "REVOKE") => {
-            namespace_grant::parse(sql).map(|grant| ClassifiedStatement::Utility(shared(grant))).ok_or(error)
-        }
-        other => other.map(ClassifiedStatement::Command),
-    }
 }
 
 impl UtilityStatement for SetConstraints {

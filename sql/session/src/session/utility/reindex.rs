@@ -21,7 +21,7 @@ use futures::future::BoxFuture;
 use pg::maintenance::{Reindex, ReindexScope};
 use table::{codec::IndexCodec, constraint::unique::all_distinct, write::Target};
 
-use super::{UtilityStatement, shared};
+use super::UtilityStatement;
 use crate::session::{
     Session, host::evaluator::SessionEvaluator, protocol::portal::RunningStatement, settings::log_settings::LogClass,
 };
@@ -30,10 +30,6 @@ const TAG: &str = "REINDEX";
 
 /// A table's id, and the ids of the indexes to rebuild. `None` means all indexes.
 type Selection = (u32, Option<Vec<u32>>);
-
-pub(super) fn read(sql: &str, _: &str) -> SqlResult<Option<Arc<dyn UtilityStatement>>> {
-    Reindex::parse(sql).map(|statement| Some(shared(statement))).map_err(|error| SqlError::located(error, sql))
-}
 
 impl UtilityStatement for Reindex {
     fn log_class(&self) -> LogClass {

@@ -1,0 +1,133 @@
+//! Runs the statements that control a session: SHOW, DISCARD, DEALLOCATE, CLOSE, NOTIFY, LISTEN and UNLISTEN.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use catalog::{
+    error::SqlResult,
+    types::{Datum, FormatSettings, PgType},
+};
+use gateway::notification::Change;
+use pg::control::{ControlStatement, DiscardTarget};
+
+use crate::{
+    field::Field,
+    session::{
+        Session,
+        protocol::{
+            portal::{RunningStatement, Tag, no_statement},
+            step::{RowBatch, RowShape},
+        },
+        settings::{ROLE, SESSION_AUTHORIZATION, Settings, descriptions::short_description},
+    },
+};
+
+impl Session {
+    /// Runs a control statement. `single` means that it is alone in its message and outside of a transaction. The
+    /// futures of rare statements are boxed, to keep this future small for BEGIN and COMMIT.
+    pub(crate) async fn run_control(
+        &mut self,
+        statement: &ControlStatement,
+        single: bool,
+    ) -> SqlResult<RunningStatement> {
+        let tag = match statement {
+            ControlStatement::Transaction(control) => self.control_transaction(control, single).await?,
+            ControlStatement::Show(name) => return self.show(name),
+            ControlStatement::Discard(target) => Box::pin(self.discard(*target)).await?,
+            ControlStatement::Deallocate(None) => {
+                self.statements.clear();
+                "DEALLOCATE ALL"
+            }
+            ControlStatement::Deallocate(Some(name)) => {
+                self.statements.remove(name).ok_or_else(|| no_statement(name))?;
+                "DEALLOCATE"
+            }
+            ControlStatement::Close(None) => self.portals.close_all_cursors().map(|()| "CLOSE CURSOR ALL")?,
+            ControlStatement::Close(Some(name)) => self.portals.close_cursor(name).map(|()| "CLOSE CURSOR")?,
+            ControlStatement::Notify { channel, payload } => {
+                self.open(false)?;
+                self.backend.pending.lock().notify(channel, payload)?;
+                "NOTIFY"
+            }
+            ControlStatement::Listen(channel) => {
+                self.change_channels(Change::Listen(channel.clone())).map(|()| "LISTEN")?
+            }
+            ControlStatement::Unlisten(channel) => {
+                self.change_channels(channel.clone().map_or(Change::UnlistenAll, Change::Unlisten))?;
+                "UNLISTEN"
+            }
+        };
+        Ok(RunningStatement::done(tag))
+    }
+
+    fn show(&mut self, name: &str) -> SqlResult<RunningStatement> {
+        let runs = self.node.planner_runs().to_string();
+        let rows: Vec<Vec<Datum>> = match name.to_lowercase().as_str() {
+            "all" => {
+                let description = |name: &str| short_description(name).map_or(Datum::Null, Datum::text);
+                let row = |(name, value): (&str, &str)| vec![Datum::text(name), Datum::text(value), description(name)];
+                self.seen_settings()?.all().map(row).collect()
+            }
+            "flaredb.planner_runs" => vec![vec![Datum::text(runs)]],
+            _ => vec![vec![Datum::text(self.seen_settings()?.show(name)?)]],
+        };
+        Ok(text_rows(&self.settings.format, "SHOW", rows))
+    }
+
+    /// Queues a LISTEN or UNLISTEN, which takes effect at COMMIT.
+    fn change_channels(&mut self, change: Change) -> SqlResult<()> {
+        self.open(false)?;
+        self.backend.pending.lock().change(change);
+        Ok(())
+    }
+
+    /// Runs DISCARD, and returns its command tag.
+    async fn discard(&mut self, target: DiscardTarget) -> SqlResult<&'static str> {
+        Ok(match target {
+            DiscardTarget::All => {
+                self.transaction.check_top_level("DISCARD ALL", &self.backend)?;
+                [SESSION_AUTHORIZATION, ROLE].into_iter().try_for_each(|name| self.assign(name, None, false))?;
+                self.statements.clear();
+                self.portals.clear();
+                self.backend.sequences.forget();
+                self.backend.advisory.unlock_all().await;
+                self.gateway.channels().unlisten(self.backend.pid, None);
+                self.reset_all();
+                self.drop_temporary().await;
+                "DISCARD ALL"
+            }
+            DiscardTarget::Plans => {
+                self.statements.discard_plans();
+                "DISCARD PLANS"
+            }
+            DiscardTarget::Sequences => {
+                self.backend.sequences.forget();
+                "DISCARD SEQUENCES"
+            }
+            DiscardTarget::Temporary => {
+                self.drop_temporary().await;
+                "DISCARD TEMP"
+            }
+        })
+    }
+}
+
+/// Returns the result columns of SHOW for the setting `name`, or for `all`.
+pub(crate) fn show_fields(name: &str, settings: &Settings) -> Arc<[Field]> {
+    if name.eq_ignore_ascii_case("all") {
+        return Arc::new(["name", "setting", "description"].map(|name| Field::computed(name, PgType::Text)));
+    }
+    Arc::new([Field::computed(settings.spelling(name), PgType::Text)])
+}
+
+/// Returns a completed statement with this command tag and these rows, whose columns are all of type text.
+fn text_rows(format: &FormatSettings, tag: &str, rows: Vec<Vec<Datum>>) -> RunningStatement {
+    let width = rows.first().map_or(1, Vec::len);
+    let types = vec![PgType::Text.plain(); width];
+    let shape = Arc::new(RowShape { types, settings: format.clone() });
+    let mut running = RunningStatement::with_tag(Tag::Fixed(tag.to_owned()));
+    let count = rows.len();
+    let datums = rows.into_iter().flatten().collect();
+    running.ready = VecDeque::from([RowBatch::from_datums(Arc::clone(&shape), count, datums)]);
+    running.shape = shape;
+    running
+}

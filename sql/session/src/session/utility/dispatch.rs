@@ -1,0 +1,102 @@
+//! The way in for every statement: parses it, and picks its implementation by the subject of its parse tree.
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+use futures::future::BoxFuture;
+use pg::{
+    ParsedStatement, Subject,
+    access::AccessStatement,
+    ddl::{DropOfNothing, EventTriggerStatement, PublicationStatement, SubscriptionStatement, Utility},
+    domains::AlterDomain,
+    maintenance::{Maintenance, Reindex},
+    settings::{FromCurrent, SetStatement, loaded_file},
+};
+use syntax::{Command, namespace_grant, operator_chains, parse::begins_with, parse_one, split_points};
+
+use super::{
+    ClassifiedStatement, UtilityStatement, ddl::WithText, load::LoadStatement, materialized::CreateMaterializedView,
+    shared, two_phase::PrepareTransaction,
+};
+use crate::session::{Session, protocol::portal::RunningStatement};
+
+/// A statement that has valid syntax but cannot run, with its error. The error is raised only when the statement's turn
+/// comes, after the earlier statements of the same Query message have run.
+#[derive(Debug)]
+struct RejectedStatement(SqlError);
+
+impl UtilityStatement for RejectedStatement {
+    fn run<'a>(&'a self, _: &'a mut Session, _: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(async { Err(self.0.clone()) })
+    }
+}
+
+/// Parses one statement for a session in `database`. Fails with 42601 or 0A000.
+pub(crate) fn classify(sql: &str, database: &str) -> SqlResult<ClassifiedStatement> {
+    let is_syntax_error = |error: &SqlError| error.sqlstate == SqlState::SYNTAX_ERROR;
+    match parse_one(sql) {
+        Ok(Command::Utility(parsed)) => classify_utility(&parsed, sql, database),
+        // PostgreSQL's grammar has neither SPLIT nor namespaces.
+        Err(error) if is_syntax_error(&error) && begins_with(sql, &["CREATE", "ALTER"]) => {
+            split_points::parse(sql, database)?.map(|split| ClassifiedStatement::Utility(shared(split))).ok_or(error)
+        }
+        Err(error) if is_syntax_error(&error) && begins_with(sql, &["GRANT", "REVOKE"]) => {
+            namespace_grant::parse(sql).map(|grant| ClassifiedStatement::Utility(shared(grant))).ok_or(error)
+        }
+        other => other.map(ClassifiedStatement::Command),
+    }
+}
+
+/// The errors of maintenance statements and of two-phase commit are raised at once, and all others when the statement
+/// runs.
+fn classify_utility(parsed: &ParsedStatement, sql: &str, database: &str) -> SqlResult<ClassifiedStatement> {
+    let located = |error| SqlError::located(error, sql);
+    let statement = match parsed.subject() {
+        Subject::Maintenance => Ok(Some(shared(Maintenance::of(parsed).map_err(located)?))),
+        Subject::Reindex => Ok(Some(shared(Reindex::of(parsed).map_err(located)?))),
+        Subject::CommitPrepared => return Err(SqlError::unsupported("COMMIT PREPARED")),
+        Subject::RollbackPrepared => return Err(SqlError::unsupported("ROLLBACK PREPARED")),
+        Subject::PrepareTransaction => Ok(Some(shared(PrepareTransaction))),
+        Subject::Load => Ok(loaded_file(parsed).map(LoadStatement).map(shared)),
+        Subject::FromCurrent => Ok(FromCurrent::of(parsed).map(shared)),
+        Subject::Drop => Ok(DropOfNothing::of(parsed).map(shared)),
+        Subject::Set => SetStatement::of(parsed).map(|set| set.map(shared)),
+        Subject::Access => AccessStatement::of(parsed).map(|access| access.map(shared)),
+        Subject::Domain => AlterDomain::of(parsed).map(|alter| alter.map(shared)),
+        Subject::Database => pg::DatabaseStatement::of(parsed).map(|statement| statement.map(shared)),
+        Subject::Role => pg::RoleStatement::of(parsed).map(|statement| statement.map(shared)),
+        Subject::EventTrigger => EventTriggerStatement::of(parsed).map(|statement| statement.map(shared)),
+        Subject::Subscription => SubscriptionStatement::of(parsed).map(|statement| statement.map(shared)),
+        Subject::Publication => PublicationStatement::of(parsed, database).map(|statement| statement.map(shared)),
+        _ => Ok(None),
+    };
+    let classified = match statement {
+        Ok(Some(statement)) => Ok(ClassifiedStatement::Utility(statement)),
+        Ok(None) => classify_definition(parsed, sql, database),
+        Err(error) => Err(located(error)),
+    };
+    Ok(classified.unwrap_or_else(|error| ClassifiedStatement::Utility(shared(RejectedStatement(error)))))
+}
+
+/// Classifies DDL for the objects of a schema, LOCK and SET CONSTRAINTS. Fails with 0A000 for any other statement.
+fn classify_definition(parsed: &ParsedStatement, sql: &str, database: &str) -> SqlResult<ClassifiedStatement> {
+    let utility = Utility::of(parsed, database).map_err(|error| SqlError::located(error, sql))?;
+    Ok(ClassifiedStatement::Utility(match utility {
+        Some(Utility::Define(tag)) => return Ok(ClassifiedStatement::Command(Command::Define(tag))),
+        Some(Utility::CreateTableAs(create)) => {
+            return Ok(ClassifiedStatement::Command(Command::CreateAs(create.into())));
+        }
+        Some(Utility::Ddl(ddl)) => {
+            // Limit the length of operator chains (`a + b + …`) as for a query. The table's expressions, such as
+            // defaults, are later parsed by the same code as queries.
+            operator_chains::check_text(sql, 1)?;
+            shared(WithText { statement: *ddl, sql: sql.to_owned() })
+        }
+        Some(Utility::CreateMaterializedView(create)) => shared(CreateMaterializedView(*create)),
+        Some(Utility::Refresh(refresh)) => shared(refresh),
+        Some(Utility::Lock(statement)) => shared(WithText { statement, sql: sql.to_owned() }),
+        Some(Utility::SetConstraints(set)) => shared(set),
+        None => {
+            let verb = parsed.text().split_whitespace().next().unwrap_or_default();
+            return Err(SqlError::unsupported(format!("this form of {}", verb.to_uppercase())));
+        }
+    }))
+}
