@@ -45,10 +45,10 @@ impl NameParser {
     }
 
     /// Like [`text::parse`]. Fails with 42P01, 42704 or 42883 for an unknown name.
-    pub fn parse(&self, input: &Bytes, of: ColumnType, facts: &SessionSnapshot) -> SqlResult<Datum> {
+    pub fn parse(&self, input: &Bytes, of: ColumnType, session_snapshot: &SessionSnapshot) -> SqlResult<Datum> {
         let oid = of.pg_type.oid();
-        let value = self.names.input(oid, text::checked_text(input)?.as_str(), facts)?;
-        pg::io::check_domain(oid, &value, facts)?;
+        let value = self.names.input(oid, text::checked_text(input)?.as_str(), session_snapshot)?;
+        pg::io::check_domain(oid, &value, session_snapshot)?;
         values::datum(value, of)
     }
 }

@@ -13,7 +13,7 @@ fn converted_as(pg_type: PgType, format: Format) -> u32 {
 }
 
 /// Converts a value that the client has sent in this type and format to UTF-8. Fails as [`Conversion::value`] does.
-pub(crate) fn parameter(bytes: Bytes, (pg_type, format): (PgType, Format), from: Encoding) -> SqlResult<Bytes> {
+pub(crate) fn parameter(bytes: Bytes, pg_type: PgType, format: Format, from: Encoding) -> SqlResult<Bytes> {
     if !from.converts() || bytes.is_ascii() {
         return Ok(bytes);
     }
@@ -27,7 +27,8 @@ pub(crate) fn parameter(bytes: Bytes, (pg_type, format): (PgType, Format), from:
 pub(crate) fn row(
     out: &mut BytesMut,
     start: usize,
-    (types, formats): (&[ColumnType], &[Format]),
+    types: &[ColumnType],
+    formats: &[Format],
     to: Encoding,
 ) -> SqlResult<()> {
     if !to.converts() || out[start..].is_ascii() {

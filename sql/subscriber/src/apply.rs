@@ -146,7 +146,7 @@ impl Applier {
         }
         locks.sort_by_key(|(id, _)| *id);
         locks.dedup();
-        if !session.guard().block_on(Box::pin(session.try_enter(&locks, &self.catalog, LABEL)))?? {
+        if !session.guard().block_on(Box::pin(session.try_lock_tables(&locks, &self.catalog, LABEL)))?? {
             return Ok(0);
         }
         let mut batch = Batch::begin(session, &locks)?;

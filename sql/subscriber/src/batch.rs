@@ -155,8 +155,8 @@ impl<'a> Batch<'a> {
         let guard = session.guard();
         session.admit_write(LABEL, false)?;
         let (mut reader, filling) = guard.block_on(Box::pin(session.reader()))??;
-        guard.block_on(Box::pin(session.usable(locks, &mut reader)))??;
-        let (constraints, settings) = (session.links(LABEL)?, session.timed_settings());
+        guard.block_on(Box::pin(session.make_readable(locks, &mut reader)))??;
+        let (constraints, settings) = (session.constraint_state(LABEL)?, session.timed_settings());
         let (events, tables, rows) = (EventQueue::new(&constraints.spill), BTreeMap::new(), HashMap::new());
         Ok(Batch { session, guard, reader, filling, constraints, settings, events, tables, rows, missing_rows: 0 })
     }
@@ -219,7 +219,7 @@ impl<'a> Batch<'a> {
 
     fn datum(&self, mapping: &Mapping, input: &Bytes, of: ColumnType) -> SqlResult<Datum> {
         match mapping.name_parser.as_ref().filter(|names| names.handles(of)) {
-            Some(names) => names.parse(input, of, &self.session.shared_facts()),
+            Some(names) => names.parse(input, of, &self.session.shared_session_snapshot()),
             None => text::parse(input, of, &self.settings),
         }
     }
@@ -460,7 +460,7 @@ impl<'a> Batch<'a> {
     fn flush(&mut self) -> Result<(), ApplyError> {
         self.verify()?;
         for txn in std::iter::once(self.reader.main()).chain(&self.filling) {
-            self.guard.block_on(Box::pin(make_room(txn)))?.map_err(|error| self.session.explain(error))?;
+            self.guard.block_on(Box::pin(make_room(txn)))?.map_err(|error| self.session.to_sql_error(error))?;
         }
         Ok(())
     }

@@ -140,7 +140,7 @@ async fn try_start(node: &Arc<SqlNode>, assignment: &Assignment) -> SqlResult<Op
         ..Startup::default()
     };
     let catalog = Arc::clone(gateway.leased_catalog()?);
-    let mut session = Session::new(Arc::clone(node), catalog, (&startup, *owner, database.clone()))?;
+    let mut session = Session::new(Arc::clone(node), catalog, &startup, *owner, database.clone())?;
     for (name, value) in SETTINGS {
         session.apply_setting(name, Some(value), false)?;
     }

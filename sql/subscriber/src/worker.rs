@@ -102,7 +102,7 @@ impl Worker {
     /// Takes the origin from its `former` holder, and works until an error or the session's termination. Does nothing
     /// if another node gets the origin first.
     pub async fn run(mut self, origin: Origin, former: Option<Holder>) {
-        let (client, holder) = (self.session.gateway().client().clone(), self.session.holder());
+        let (client, holder) = (self.session.gateway().client().clone(), self.session.origin_holder());
         let Ok(progress) = origin.change(&client, former, |progress| progress.holder = Some(holder)).await else {
             return;
         };

@@ -47,7 +47,7 @@ pub fn may_have_clause(sql: &str) -> bool {
 /// Removes the AS OF SYSTEM TIME clause from a statement's tokens, unless it is inside parentheses. Returns the
 /// remaining tokens and the clause.
 pub fn take(tokens: Vec<TokenWithSpan>) -> SqlResult<(Vec<TokenWithSpan>, Option<Clause>)> {
-    let (mut rest, mut moment) = (Vec::with_capacity(tokens.len()), None);
+    let (mut rest, mut as_of_time) = (Vec::with_capacity(tokens.len()), None);
     let (mut depth, mut at) = (0_usize, 0);
     while let Some(token) = tokens.get(at) {
         match &token.token {
@@ -55,9 +55,9 @@ pub fn take(tokens: Vec<TokenWithSpan>) -> SqlResult<(Vec<TokenWithSpan>, Option
             Token::RParen => depth = depth.saturating_sub(1),
             _ if depth == 0 => {
                 if let Some(behind) = clause(&tokens, at) {
-                    let (said, end) = parse_moment(&tokens, behind)?;
+                    let (time, end) = parse_time(&tokens, behind)?;
                     let place = tokens[at..end].iter().fold(token.span, |place, token| place.union(&token.span));
-                    if moment.replace((said, place)).is_some() {
+                    if as_of_time.replace((time, place)).is_some() {
                         return Err(SqlError::syntax("AS OF SYSTEM TIME is said twice"));
                     }
                     at = end;
@@ -69,7 +69,7 @@ pub fn take(tokens: Vec<TokenWithSpan>) -> SqlResult<(Vec<TokenWithSpan>, Option
         rest.push(token.clone());
         at += 1;
     }
-    Ok((rest, moment))
+    Ok((rest, as_of_time))
 }
 
 /// Returns `sql` with its AS OF SYSTEM TIME clause replaced by blanks, so that error positions stay the same.
@@ -80,14 +80,14 @@ pub fn without_clause(sql: &str, clause: Span) -> String {
 }
 
 /// Returns the first non-whitespace token from `at` on, with its index.
-fn solid(tokens: &[TokenWithSpan], at: usize) -> Option<(usize, &Token)> {
+fn next_token(tokens: &[TokenWithSpan], at: usize) -> Option<(usize, &Token)> {
     let rest = tokens.iter().enumerate().skip(at);
     rest.map(|(at, token)| (at, &token.token)).find(|(_, token)| !matches!(token, Token::Whitespace(_)))
 }
 
-fn word(tokens: &[TokenWithSpan], at: usize, wanted: &str) -> Option<usize> {
-    match solid(tokens, at)? {
-        (at, Token::Word(Word { value, quote_style: None, .. })) if value.eq_ignore_ascii_case(wanted) => Some(at + 1),
+fn word(tokens: &[TokenWithSpan], at: usize, keyword: &str) -> Option<usize> {
+    match next_token(tokens, at)? {
+        (at, Token::Word(Word { value, quote_style: None, .. })) if value.eq_ignore_ascii_case(keyword) => Some(at + 1),
         _ => None,
     }
 }
@@ -98,11 +98,11 @@ fn clause(tokens: &[TokenWithSpan], at: usize) -> Option<usize> {
     if matches!(tokens.get(at)?.token, Token::Whitespace(_)) {
         return None;
     }
-    ["AS", "OF", "SYSTEM", "TIME"].iter().try_fold(at, |at, wanted| word(tokens, at, wanted))
+    ["AS", "OF", "SYSTEM", "TIME"].iter().try_fold(at, |at, keyword| word(tokens, at, keyword))
 }
 
-fn parse_moment(tokens: &[TokenWithSpan], at: usize) -> SqlResult<(AsOfTime, usize)> {
-    let quoted = |at: usize| match solid(tokens, at) {
+fn parse_time(tokens: &[TokenWithSpan], at: usize) -> SqlResult<(AsOfTime, usize)> {
+    let quoted = |at: usize| match next_token(tokens, at) {
         Some((at, Token::SingleQuotedString(text))) => Some((text.clone(), at + 1)),
         _ => None,
     };
@@ -112,10 +112,10 @@ fn parse_moment(tokens: &[TokenWithSpan], at: usize) -> SqlResult<(AsOfTime, usi
     if let Some((text, end)) = word(tokens, at, "INTERVAL").and_then(quoted) {
         return Ok((AsOfTime::Interval(text), end));
     }
-    if let Some(end) = nearby(tokens, at) {
+    if let Some(end) = follower_read_call(tokens, at) {
         return Ok((AsOfTime::Nearby, end));
     }
-    match solid(tokens, at) {
+    match next_token(tokens, at) {
         Some((at, Token::Number(text, _))) => Ok((AsOfTime::Number(text.clone()), at + 1)),
         Some((_, Token::Placeholder(_))) => Err(SqlError::unsupported("a parameter behind AS OF SYSTEM TIME")),
         _ => {
@@ -125,13 +125,13 @@ fn parse_moment(tokens: &[TokenWithSpan], at: usize) -> SqlResult<(AsOfTime, usi
 }
 
 /// If the tokens from index `at` on are `follower_read_timestamp()`, returns the index of the token after them.
-fn nearby(tokens: &[TokenWithSpan], at: usize) -> Option<usize> {
-    let (open, parenthesis) = solid(tokens, word(tokens, at, "follower_read_timestamp")?)?;
-    let (close, end) = solid(tokens, open + 1)?;
+fn follower_read_call(tokens: &[TokenWithSpan], at: usize) -> Option<usize> {
+    let (open, parenthesis) = next_token(tokens, word(tokens, at, "follower_read_timestamp")?)?;
+    let (close, end) = next_token(tokens, open + 1)?;
     (matches!(parenthesis, Token::LParen) && matches!(end, Token::RParen)).then_some(close + 1)
 }
 
-fn bad(text: &str) -> SqlError {
+fn invalid_time(text: &str) -> SqlError {
     SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("AS OF SYSTEM TIME: \"{text}\" is no time of the past"))
         .with_hint("Say how long ago ('-10s'), when ('2026-01-31 12:00:00+00'), or a timestamp of the cluster.")
 }
@@ -147,7 +147,7 @@ impl AsOfTime {
             AsOfTime::Interval(text) => (text, interval_micros(text).and_then(ago)),
             AsOfTime::Number(text) => (text, cluster_timestamp(text)),
             AsOfTime::Nearby => {
-                return ago(-(NEARBY.as_micros() as i64)).ok_or_else(|| bad("follower_read_timestamp()"));
+                return ago(-(NEARBY.as_micros() as i64)).ok_or_else(|| invalid_time("follower_read_timestamp()"));
             }
             AsOfTime::Text(text) if text.trim_start().starts_with(['-', '+']) => {
                 (text, interval_micros(text).and_then(ago))
@@ -162,7 +162,7 @@ impl AsOfTime {
                 }
             },
         };
-        let at = at.filter(|at| *at != Timestamp::ZERO).ok_or_else(|| bad(text))?;
+        let at = at.filter(|at| *at != Timestamp::ZERO).ok_or_else(|| invalid_time(text))?;
         if at > now {
             let message = format!("AS OF SYSTEM TIME: \"{text}\" lies in the future");
             return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
@@ -222,9 +222,9 @@ mod tests {
 
     use super::*;
 
-    fn moment(sql: &str) -> AsOfTime {
+    fn as_of_time(sql: &str) -> AsOfTime {
         match parse_one(sql) {
-            Ok(Command::AsOf(moment, ..)) => (*moment).clone(),
+            Ok(Command::AsOf(as_of_time, ..)) => (*as_of_time).clone(),
             other => panic!("{sql}: {other:?}"),
         }
     }
@@ -236,14 +236,14 @@ mod tests {
 
     #[test]
     fn the_clause_is_taken_out_wherever_it_may_stand() {
-        assert_eq!(moment("SELECT * FROM t AS OF SYSTEM TIME '-10s' WHERE a = 1"), AsOfTime::Text("-10s".into()));
-        assert_eq!(moment("begin as of system time interval '-1 h'"), AsOfTime::Interval("-1 h".into()));
+        assert_eq!(as_of_time("SELECT * FROM t AS OF SYSTEM TIME '-10s' WHERE a = 1"), AsOfTime::Text("-10s".into()));
+        assert_eq!(as_of_time("begin as of system time interval '-1 h'"), AsOfTime::Interval("-1 h".into()));
         assert_eq!(
-            moment("SET TRANSACTION AS OF SYSTEM TIME 1767225600000.7"),
+            as_of_time("SET TRANSACTION AS OF SYSTEM TIME 1767225600000.7"),
             AsOfTime::Number("1767225600000.7".into())
         );
         assert!(matches!(parse_one("SELECT system AS of FROM t"), Ok(Command::Sql(_))));
-        assert_eq!(moment("SELECT 1 AS OF SYSTEM TIME follower_read_timestamp ( )"), AsOfTime::Nearby);
+        assert_eq!(as_of_time("SELECT 1 AS OF SYSTEM TIME follower_read_timestamp ( )"), AsOfTime::Nearby);
         for wrong in [
             "SELECT 1 AS OF SYSTEM TIME follower_read_timestamp",
             "SELECT 1 AS OF SYSTEM TIME",

@@ -19,8 +19,8 @@ impl CopyStatement {
     /// Returns this statement with the encoding that its data has for this client. The binary format ignores the
     /// option ENCODING, as in PostgreSQL.
     pub fn for_client(&self, client_encoding: Encoding) -> Self {
-        let given = self.layout.encoding.filter(|_| self.layout.kind != Kind::Binary);
-        let layout = Layout { encoding: given.or(Some(client_encoding)), ..self.layout.clone() };
+        let encoding_option = self.layout.encoding.filter(|_| self.layout.kind != Kind::Binary);
+        let layout = Layout { encoding: encoding_option.or(Some(client_encoding)), ..self.layout.clone() };
         CopyStatement { what: self.what.clone(), layout }
     }
 }
@@ -96,19 +96,21 @@ pub(crate) fn read(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<CopySta
         return Err(SqlError::unsupported("COPY with a file or program of the server")
             .with_hint("COPY … FROM STDIN and TO STDOUT, and \\copy of psql, use files of the client."));
     }
-    let mut given = RawCopyOptions::default();
+    let mut raw_options = RawCopyOptions::default();
     for option in &what.options {
-        given.take(option, what.from).map_err(|error| placed(error, option, sql))?;
+        raw_options.take(option, what.from).map_err(|error| with_option_position(error, option, sql))?;
     }
-    let layout = given.layout(what.from)?;
+    let layout = raw_options.layout(what.from)?;
     Ok(CopyStatement { what, layout })
 }
 
 /// Adds the position of a COPY option in `sql` to its error, if PostgreSQL reports a position for that error.
-fn placed(error: SqlError, option: &RawCopyOption, sql: &str) -> SqlError {
+fn with_option_position(error: SqlError, option: &RawCopyOption, sql: &str) -> SqlError {
     let has_place = ["conflicting", "option \"", "argument to option", "COPY format"];
-    let before =
-        option.at.and_then(|at| sql.get(..at)).filter(|_| has_place.iter().any(|said| error.message.starts_with(said)));
+    let before = option
+        .at
+        .and_then(|at| sql.get(..at))
+        .filter(|_| has_place.iter().any(|prefix| error.message.starts_with(prefix)));
     match before.and_then(|before| u32::try_from(before.chars().count() + 1).ok()) {
         Some(at) => error.with_position(at),
         None => error,
@@ -152,8 +154,8 @@ impl RawCopyOptions {
     fn layout(self, from: bool) -> SqlResult<Layout> {
         let kind = self.kind.unwrap_or(Kind::Text);
         let (binary, csv) = (kind == Kind::Binary, kind == Kind::Csv);
-        for (said, name) in [(&self.delimiter, "DELIMITER"), (&self.null, "NULL")] {
-            if binary && said.is_some() {
+        for (option_value, name) in [(&self.delimiter, "DELIMITER"), (&self.null, "NULL")] {
+            if binary && option_value.is_some() {
                 return Err(SqlError::syntax(format!("cannot specify {name} in BINARY mode")));
             }
         }
@@ -171,7 +173,7 @@ impl RawCopyOptions {
         }
         let header = self.header.unwrap_or(Header::No);
         if binary && header != Header::No {
-            return Err(refused("cannot specify HEADER in BINARY mode"));
+            return Err(unsupported_option("cannot specify HEADER in BINARY mode"));
         }
         let (quote, escape) = quotes(self.quote, self.escape, csv, delimiter)?;
         let none = || Columns::Named(Vec::new());
@@ -185,17 +187,17 @@ impl RawCopyOptions {
         ];
         for (columns, name, wrong_way, way) in forced {
             if !csv && !columns.is_none() {
-                return Err(refused(format!("COPY force {name} available only in CSV mode")));
+                return Err(unsupported_option(format!("COPY force {name} available only in CSV mode")));
             }
             if wrong_way && !columns.is_none() {
-                return Err(refused(format!("COPY force {name} only available using COPY {way}")));
+                return Err(unsupported_option(format!("COPY force {name} only available using COPY {way}")));
             }
         }
         if null.contains(delimiter as char) {
-            return Err(refused("COPY delimiter must not appear in the NULL specification"));
+            return Err(unsupported_option("COPY delimiter must not appear in the NULL specification"));
         }
         if csv && null.contains(quote as char) {
-            return Err(refused("CSV quote character must not appear in the NULL specification"));
+            return Err(unsupported_option("CSV quote character must not appear in the NULL specification"));
         }
         Ok(Layout {
             kind,
@@ -214,9 +216,9 @@ impl RawCopyOptions {
 }
 
 fn quotes(quote: Option<String>, escape: Option<String>, csv: bool, delimiter: u8) -> SqlResult<(u8, u8)> {
-    for (said, name) in [(&quote, "quote"), (&escape, "escape")] {
-        if !csv && said.is_some() {
-            return Err(refused(format!("COPY {name} available only in CSV mode")));
+    for (option_value, name) in [(&quote, "quote"), (&escape, "escape")] {
+        if !csv && option_value.is_some() {
+            return Err(unsupported_option(format!("COPY {name} available only in CSV mode")));
         }
     }
     let quote = one_byte(quote.as_deref().unwrap_or("\""), "quote")?;
@@ -227,10 +229,10 @@ fn quotes(quote: Option<String>, escape: Option<String>, csv: bool, delimiter: u
     Ok((quote, escape))
 }
 
-fn one_byte(said: &str, name: &str) -> SqlResult<u8> {
-    match said.as_bytes() {
+fn one_byte(option_value: &str, name: &str) -> SqlResult<u8> {
+    match option_value.as_bytes() {
         [one] => Ok(*one),
-        _ => Err(refused(format!("COPY {name} must be a single one-byte character"))),
+        _ => Err(unsupported_option(format!("COPY {name} must be a single one-byte character"))),
     }
 }
 
@@ -241,7 +243,7 @@ fn once<T>(place: &mut Option<T>, value: T) -> SqlResult<()> {
     }
 }
 
-fn refused(message: impl Into<String>) -> SqlError {
+fn unsupported_option(message: impl Into<String>) -> SqlError {
     SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)
 }
 
@@ -268,7 +270,7 @@ fn kind(option: &RawCopyOption) -> SqlResult<Kind> {
 }
 
 /// Parses an option's value as a boolean; `None` if it is not one.
-fn truth(option: &RawCopyOption) -> SqlResult<Option<bool>> {
+fn parse_boolean(option: &RawCopyOption) -> SqlResult<Option<bool>> {
     if option.said == CopyOptionValue::Nothing {
         return Ok(Some(true));
     }
@@ -280,11 +282,11 @@ fn truth(option: &RawCopyOption) -> SqlResult<Option<bool>> {
 }
 
 pub(crate) fn boolean(option: &RawCopyOption) -> SqlResult<bool> {
-    truth(option)?.ok_or_else(|| SqlError::syntax(format!("{} requires a Boolean value", option.name)))
+    parse_boolean(option)?.ok_or_else(|| SqlError::syntax(format!("{} requires a Boolean value", option.name)))
 }
 
 fn header(option: &RawCopyOption, from: bool) -> SqlResult<Header> {
-    match truth(option)? {
+    match parse_boolean(option)? {
         Some(true) => Ok(Header::Yes),
         Some(false) => Ok(Header::No),
         None => match word(option)? {
@@ -292,7 +294,7 @@ fn header(option: &RawCopyOption, from: bool) -> SqlResult<Header> {
                 Err(SqlError::syntax("header requires a Boolean value or \"match\""))
             }
             _ if from => Ok(Header::Match),
-            word => Err(refused(format!("cannot use \"{word}\" with HEADER in COPY TO"))),
+            word => Err(unsupported_option(format!("cannot use \"{word}\" with HEADER in COPY TO"))),
         },
     }
 }

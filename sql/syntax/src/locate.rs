@@ -32,12 +32,16 @@ fn column(message: &str, sql: &str) -> Option<u32> {
     let rest = message.strip_prefix("column ")?;
     match quoted(rest.strip_prefix("reference ").unwrap_or(rest)) {
         Some(name) => search(sql, |tokens, at| {
-            is(tokens, at, name) && !tokens.follows(at, &Token::Period) && !tokens.precedes(at, &Token::Period)
+            is_identifier(tokens, at, name)
+                && !tokens.follows(at, &Token::Period)
+                && !tokens.precedes(at, &Token::Period)
         }),
         None => {
             let (table, name) = rest.split_once(' ')?.0.split_once('.')?;
             search(sql, |tokens, at| {
-                is(tokens, at, table) && tokens.precedes(at, &Token::Period) && is(tokens, at + 2, name)
+                is_identifier(tokens, at, table)
+                    && tokens.precedes(at, &Token::Period)
+                    && is_identifier(tokens, at + 2, name)
             })
         }
     }
@@ -47,21 +51,23 @@ fn column(message: &str, sql: &str) -> Option<u32> {
 fn table(message: &str, sql: &str) -> Option<u32> {
     if let Some(rest) = message.strip_prefix("missing FROM-clause entry for table ") {
         let name = quoted(rest)?;
-        return search(sql, |tokens, at| is(tokens, at, name) && tokens.precedes(at, &Token::Period));
+        return search(sql, |tokens, at| is_identifier(tokens, at, name) && tokens.precedes(at, &Token::Period));
     }
     let name = quoted(message.strip_prefix("relation ")?)?;
     match name.split_once('.') {
         Some((schema, name)) => search(sql, |tokens, at| {
-            is(tokens, at, schema) && tokens.precedes(at, &Token::Period) && is(tokens, at + 2, name)
+            is_identifier(tokens, at, schema)
+                && tokens.precedes(at, &Token::Period)
+                && is_identifier(tokens, at + 2, name)
         }),
-        None => search(sql, |tokens, at| is(tokens, at, name) && tokens.begins_relation(at)),
+        None => search(sql, |tokens, at| is_identifier(tokens, at, name) && tokens.begins_relation(at)),
     }
 }
 
 /// Returns the position in `sql` of the function that an error message names, as `function f(…)`.
 fn function(message: &str, sql: &str) -> Option<u32> {
     let name = message.strip_prefix("function ")?.split(['(', ' ']).next()?;
-    search(sql, |tokens, at| is(tokens, at, name) && tokens.precedes(at, &Token::LParen))
+    search(sql, |tokens, at| is_identifier(tokens, at, name) && tokens.precedes(at, &Token::LParen))
 }
 
 fn quoted(text: &str) -> Option<&str> {
@@ -94,7 +100,7 @@ impl Tokens {
 }
 
 /// Returns whether the token at `at` is the identifier `name`, after case folding.
-fn is(tokens: &Tokens, at: usize, name: &str) -> bool {
+fn is_identifier(tokens: &Tokens, at: usize, name: &str) -> bool {
     match tokens.token(at) {
         Some(Token::Word(Word { value, quote_style: Some(_), .. })) => value == name,
         Some(Token::Word(Word { value, .. })) => value.to_lowercase() == name,

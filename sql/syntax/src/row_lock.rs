@@ -44,7 +44,7 @@ pub fn take(tokens: Vec<TokenWithSpan>) -> SqlResult<(Vec<TokenWithSpan>, Vec<Ro
             Token::LParen => around.push(std::mem::take(&mut clauses)),
             Token::RParen => {
                 let inside = std::mem::replace(&mut clauses, around.pop().unwrap_or_default());
-                let spelled = inside.into_iter().flat_map(spelled);
+                let spelled = inside.into_iter().flat_map(clause_tokens);
                 rest.extend(spelled.map(|word| TokenWithSpan::new(word, token.span)));
             }
             _ => {
@@ -65,7 +65,7 @@ pub fn take(tokens: Vec<TokenWithSpan>) -> SqlResult<(Vec<TokenWithSpan>, Vec<Ro
 }
 
 /// Returns the tokens of a locking clause in a form that sqlparser accepts.
-fn spelled(clause: RowLockClause) -> Vec<Token> {
+fn clause_tokens(clause: RowLockClause) -> Vec<Token> {
     let word = |word: &str| [Token::Whitespace(Whitespace::Space), Token::make_keyword(word)];
     let mut tokens: Vec<Token> = ["FOR", "UPDATE", "OF"].into_iter().flat_map(word).collect();
     tokens.extend(word("")[..1].iter().cloned());
@@ -95,9 +95,9 @@ impl Words<'_> {
         rest.map(|(at, token)| (at, &token.token)).find(|(_, token)| !blank(token))
     }
 
-    fn word(&mut self, wanted: &str) -> bool {
+    fn word(&mut self, keyword: &str) -> bool {
         match self.peek() {
-            Some((at, Token::Word(Word { value, quote_style: None, .. }))) if value.eq_ignore_ascii_case(wanted) => {
+            Some((at, Token::Word(Word { value, quote_style: None, .. }))) if value.eq_ignore_ascii_case(keyword) => {
                 self.at = at + 1;
                 true
             }
@@ -105,9 +105,9 @@ impl Words<'_> {
         }
     }
 
-    fn words(&mut self, wanted: &[&str]) -> bool {
+    fn words(&mut self, keywords: &[&str]) -> bool {
         let before = self.at;
-        let all = wanted.iter().all(|word| self.word(word));
+        let all = keywords.iter().all(|word| self.word(word));
         if !all {
             self.at = before;
         }
@@ -211,9 +211,9 @@ mod tests {
         let found = clauses("SELECT * FROM t WHERE a = 'for update' FOR NO KEY UPDATE OF t, u NOWAIT LIMIT 3");
         assert_eq!(found, [clause(RowLockMode::NoKeyUpdate, &["t", "u"], OnLocked::Refuse)]);
         let found = clauses("select substring(a for 3) from t limit 1 for key share skip locked for update of u");
-        let wanted =
+        let expected =
             [clause(RowLockMode::KeyShare, &[], OnLocked::Skip), clause(RowLockMode::Update, &["u"], OnLocked::Wait)];
-        assert_eq!(found, wanted);
+        assert_eq!(found, expected);
         assert_eq!(clauses("INSERT INTO u SELECT * FROM t FOR UPDATE").len(), 1);
         assert!(parse_one("SELECT 1 FROM t FOR UPDATE OF").is_err());
         assert!(parse_one("UPDATE t SET a = 1 FOR UPDATE").is_err());

@@ -79,8 +79,8 @@ pub fn parse(sql: &str, database: &str) -> SqlResult<Option<SplitStatement>> {
     operator_chains::check(&tokens)?;
     let mut parser = parser(head);
     let target = match parser.parse_keyword(Keyword::ALTER) {
-        true => altered(parser).map_err(|error| syntax(error, sql))?,
-        false => created(&before(sql, &tokens[at]), database)?,
+        true => alter_target(parser).map_err(|error| syntax(error, sql))?,
+        false => create_table_target(&text_before(sql, &tokens[at]), database)?,
     };
     Ok(Some(SplitStatement { target, borders: borders(tail).map_err(|error| syntax(error, sql))? }))
 }
@@ -88,11 +88,11 @@ pub fn parse(sql: &str, database: &str) -> SqlResult<Option<SplitStatement>> {
 /// Returns a statement's text without its SPLIT clause, or `None` if it has none.
 pub fn without_clause(sql: &str) -> Option<String> {
     let tokens = Tokenizer::new(&PostgreSqlDialect {}, sql).tokenize_with_location().ok()?;
-    Some(before(sql, &tokens[clause(&tokens)?]))
+    Some(text_before(sql, &tokens[clause(&tokens)?]))
 }
 
 /// Returns the text before a token.
-fn before(sql: &str, token: &TokenWithSpan) -> String {
+fn text_before(sql: &str, token: &TokenWithSpan) -> String {
     let position = characters(sql, token.span.start.line as usize, token.span.start.column as usize).unwrap_or(1);
     String::from_iter(sql.chars().take(position as usize - 1))
 }
@@ -131,7 +131,7 @@ fn end(parser: &mut Parser<'_>) -> Result<(), ParserError> {
 }
 
 /// Parses the CREATE TABLE before the clause.
-fn created(sql: &str, database: &str) -> SqlResult<Target> {
+fn create_table_target(sql: &str, database: &str) -> SqlResult<Target> {
     if let Command::Utility(parsed) = parse_one(sql)?
         && let Some(Utility::Ddl(ddl)) =
             Utility::of(&parsed, database).map_err(|error| SqlError::located(error, sql))?
@@ -143,7 +143,7 @@ fn created(sql: &str, database: &str) -> SqlResult<Target> {
 }
 
 /// Parses the relation that follows ALTER.
-fn altered(mut parser: Parser<'_>) -> Result<Target, ParserError> {
+fn alter_target(mut parser: Parser<'_>) -> Result<Target, ParserError> {
     let table = parser.parse_keyword(Keyword::TABLE);
     if !table {
         parser.expect_keyword(Keyword::INDEX)?;

@@ -13,7 +13,7 @@ use syntax::{
 };
 use table::write::Target;
 
-use super::{bad_format, columns_of, fields, forced, lines::Lines, tuples::Tuples};
+use super::{bad_format, columns_of, fields, forced_columns, lines::Lines, tuples::Tuples};
 use crate::{
     name_parser::NameParser,
     recode::{self, StreamDecoder},
@@ -84,8 +84,8 @@ impl Input {
     pub fn of_values(table: &Table, copy: &CopyStatement, settings: &FormatSettings) -> SqlResult<Self> {
         let (positions, layout) = (columns_of(table, &copy.what.columns)?, copy.layout.clone());
         let names: Vec<&str> = positions.iter().map(|at| table.columns[*at].name.as_str()).collect();
-        let null = forced(&layout.force_null, (&names, Some(table)), "FORCE_NULL")?;
-        let not_null = forced(&layout.force_not_null, (&names, Some(table)), "FORCE_NOT_NULL")?;
+        let null = forced_columns(&layout.force_null, &names, Some(table), "FORCE_NULL")?;
+        let not_null = forced_columns(&layout.force_not_null, &names, Some(table), "FORCE_NOT_NULL")?;
         let column = |(at, column): (usize, &usize)| {
             let column_type = table.columns[*column].column_type;
             CopyColumn { column: *column, at, column_type, null: null[at], not_null: not_null[at] }
@@ -206,7 +206,7 @@ impl Input {
     /// Adds the line number and the text of the last row to the context of `error`.
     pub fn in_line(&self, error: SqlError) -> SqlError {
         match self.source {
-            Source::Lines(_) => error.with_place(format!("{}: \"{}\"", self.place(), shown(&self.text))),
+            Source::Lines(_) => error.with_place(format!("{}: \"{}\"", self.place(), quoted_in_error(&self.text))),
             Source::Tuples(_) => self.placed(error),
         }
     }
@@ -317,7 +317,7 @@ impl Input {
         let name = &self.table.columns[column.column].name;
         if self.layout.kind == Kind::Binary {
             let encoding = self.layout.encoding.unwrap_or_default();
-            let read = recode::parameter(field.clone(), (column.column_type.pg_type, Format::Binary), encoding)
+            let read = recode::parameter(field.clone(), column.column_type.pg_type, Format::Binary, encoding)
                 .and_then(|field| binary::receive_in_session(&field, column.column_type, &self.settings))
                 .and_then(|datum| column.column_type.fit(datum));
             return read.map_err(|error| {
@@ -332,7 +332,7 @@ impl Input {
         }
         let of = column.column_type;
         let parsed = match self.names.as_ref().filter(|(names, _)| names.handles(of)) {
-            Some((names, facts)) => names.parse(field, of, facts),
+            Some((names, session_snapshot)) => names.parse(field, of, session_snapshot),
             None => text::parse(field, of, &self.settings),
         };
         parsed.map_err(|error| {
@@ -340,12 +340,12 @@ impl Input {
             if error.sqlstate == SqlState::CHARACTER_NOT_IN_REPERTOIRE {
                 return self.placed(error);
             }
-            error.with_place(format!("{}, column {name}: \"{}\"", self.place(), shown(field)))
+            error.with_place(format!("{}, column {name}: \"{}\"", self.place(), quoted_in_error(field)))
         })
     }
 }
 
-fn shown(bytes: &[u8]) -> String {
+fn quoted_in_error(bytes: &[u8]) -> String {
     // Only `SHOWN` characters are shown, of at most four bytes each, so decode no more than that needs.
     let text = String::from_utf8_lossy(&bytes[..bytes.len().min(SHOWN * 4 + 4)]);
     match text.char_indices().nth(SHOWN) {

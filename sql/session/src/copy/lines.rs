@@ -109,13 +109,13 @@ impl Lines {
                 Some(len) => return self.take(at, len).map(Some),
                 None => {
                     self.after_cr = true;
-                    self.keep(at)?;
+                    self.buffer_unfinished(at)?;
                     return if self.finished { self.decide_cr() } else { Ok(None) };
                 }
             },
             None => {}
         }
-        self.keep(self.chunk.len())?;
+        self.buffer_unfinished(self.chunk.len())?;
         if self.finished && !self.begun.is_empty() {
             return Ok(Some(std::mem::take(&mut self.begun).freeze()));
         }
@@ -195,7 +195,7 @@ impl Lines {
 
     fn expect(&mut self, end: LineEnd) -> SqlResult<()> {
         match (*self.end.get_or_insert(end), end) {
-            (known, end) if known == end => Ok(()),
+            (expected, end) if expected == end => Ok(()),
             (_, LineEnd::Lf) if self.quotes.is_some() => {
                 Err(bad_format("unquoted newline found in data")
                     .with_hint("Use quoted CSV field to represent newline."))
@@ -229,7 +229,7 @@ impl Lines {
     }
 
     /// Appends the chunk's first `at` bytes to the unfinished line, and discards the chunk.
-    fn keep(&mut self, at: usize) -> SqlResult<()> {
+    fn buffer_unfinished(&mut self, at: usize) -> SqlResult<()> {
         check_length(self.begun.len() + at)?;
         self.begun.extend_from_slice(&self.chunk[..at]);
         self.chunk = Bytes::new();

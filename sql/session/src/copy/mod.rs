@@ -56,9 +56,10 @@ pub fn columns_of(table: &TableDescriptor, names: &[String]) -> SqlResult<Vec<us
 
 /// Returns, for each copied column, whether `option` (such as `FORCE_QUOTE`) names it. Fails with 42703 or 42P10 if the
 /// option names a column that is not copied.
-pub fn forced(
+pub fn forced_columns(
     columns: &Columns,
-    (copied, table): (&[&str], Option<&TableDescriptor>),
+    copied: &[&str],
+    table: Option<&TableDescriptor>,
     option: &str,
 ) -> SqlResult<Vec<bool>> {
     let Columns::Named(names) = columns else { return Ok(vec![true; copied.len()]) };

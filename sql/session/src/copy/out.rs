@@ -8,7 +8,7 @@ use catalog::{
 };
 use syntax::copy::{Header, Kind, Layout};
 
-use super::{forced, tuples::SIGNATURE};
+use super::{forced_columns, tuples::SIGNATURE};
 
 /// Formats rows as the output of COPY TO, in a form that [`super::Input`] can read back.
 ///
@@ -58,7 +58,7 @@ impl RowWriter {
     ) -> SqlResult<Self> {
         let (names, types): (Vec<String>, Vec<ColumnType>) = columns.into_iter().unzip();
         let copied: Vec<&str> = names.iter().map(String::as_str).collect();
-        let quoted = forced(&layout.force_quote, (&copied, table), "FORCE_QUOTE")?;
+        let quoted = forced_columns(&layout.force_quote, &copied, table, "FORCE_QUOTE")?;
         for name in names.iter().filter(|_| layout.header != Header::No) {
             layout.encoding.unwrap_or_default().encode(name.as_bytes())?;
         }
@@ -89,7 +89,7 @@ impl RowWriter {
         let (start, encoding) = (out.len(), self.layout.encoding.unwrap_or_default());
         if self.is_binary() {
             self.tuple(row, &mut out);
-            crate::recode::row(&mut out, start, (&self.types, &[Format::Binary]), encoding)?;
+            crate::recode::row(&mut out, start, &self.types, &[Format::Binary], encoding)?;
         } else {
             self.line(row, &mut out);
             if encoding.converts() {

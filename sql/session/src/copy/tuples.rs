@@ -77,9 +77,9 @@ impl Tuples {
     /// Reads the fixed part of the binary COPY header: signature, flags and extension length. Returns `false` if more
     /// input is needed.
     fn header(&mut self) -> SqlResult<bool> {
-        let known = self.buffer.len().min(SIGNATURE.len());
+        let compared = self.buffer.len().min(SIGNATURE.len());
         let number = |at: usize| self.buffer.get(at..at + 4)?.try_into().ok().map(i32::from_be_bytes);
-        if self.buffer[..known] != SIGNATURE[..known] || (self.finished && known < SIGNATURE.len()) {
+        if self.buffer[..compared] != SIGNATURE[..compared] || (self.finished && compared < SIGNATURE.len()) {
             return Err(bad_format("COPY file signature not recognized"));
         }
         let (flags, length) = (number(SIGNATURE.len()), number(SIGNATURE.len() + 4));

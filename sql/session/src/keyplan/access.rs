@@ -149,7 +149,7 @@ fn by_primary(
     let mut bounds: Vec<ColumnBounds> = table.key.iter().map(|_| ColumnBounds::default()).collect();
     let mut filters: Vec<Scalar> = Vec::new();
     for conjunct in conjuncts {
-        if !bind(compiler, table, &table.key, conjunct, &mut bounds)? {
+        if !record_bounds(compiler, table, &table.key, conjunct, &mut bounds)? {
             filters.push(condition(compiler, conjunct)?);
         }
     }
@@ -188,11 +188,11 @@ fn by_index(
         let mut bounds: Vec<ColumnBounds> = key.iter().map(|_| ColumnBounds::default()).collect();
         let mut filters = Vec::with_capacity(conjuncts.len());
         for conjunct in conjuncts {
-            bind(compiler, table, &key, conjunct, &mut bounds)?;
+            record_bounds(compiler, table, &key, conjunct, &mut bounds)?;
             filters.push(condition(compiler, conjunct)?);
         }
         let Some((rank, access)) = index_access(bounds, index.is_strict()) else { continue };
-        if !spans_shards(&access, index.hash_shards) && best.as_ref().is_none_or(|(known, _)| *known < rank) {
+        if !spans_shards(&access, index.hash_shards) && best.as_ref().is_none_or(|(best_rank, _)| *best_rank < rank) {
             let filter = filters.into_iter().reduce(|a, b| Scalar::And(Box::new(a), Box::new(b)));
             best = Some((rank, Selection { index: Some(place), access, filter }));
         }
@@ -235,7 +235,7 @@ fn split<'a>(expr: &'a Expr, out: &mut Vec<&'a Expr>) {
 
 /// If one AND-ed condition of a WHERE clause restricts a key column, records it in `bounds`. Otherwise returns `false`,
 /// and the condition must be applied as a row filter.
-fn bind(
+fn record_bounds(
     compiler: &mut Compiler<'_>,
     table: &TableDescriptor,
     key: &[usize],
@@ -250,7 +250,7 @@ fn bind(
             for item in list {
                 let probe =
                     Expr::BinaryOp { left: expr.clone(), op: BinaryOperator::Eq, right: Box::new(item.clone()) };
-                let Some((_, value)) = bound(table, key, &compiler.expr(&probe)?.scalar)? else {
+                let Some((_, value)) = column_comparison(table, key, &compiler.expr(&probe)?.scalar)? else {
                     return Err(CompileError::Unknown);
                 };
                 values.push(value);
@@ -267,16 +267,17 @@ fn bind(
                 Scalar::And(a, b) => vec![*a, *b],
                 other => vec![other],
             };
-            let found: Option<Vec<_>> = parts.iter().map(|part| bound(table, key, part)).collect::<Result<_, _>>()?;
+            let found: Option<Vec<_>> =
+                parts.iter().map(|part| column_comparison(table, key, part)).collect::<Result<_, _>>()?;
             let Some(found) = found else { return Ok(false) };
             // Each column can contribute one equality, one lower bound and one upper bound to the key range. A
             // condition that needs one already taken becomes a row filter; for BETWEEN, as a whole.
             let taken = |(at, value): &(usize, KeyValue)| {
-                let known = &bounds[*at];
+                let column_bounds = &bounds[*at];
                 match value.comparison {
-                    Comparison::Equal => known.equal.is_some(),
-                    Comparison::Above { .. } => known.low.is_some(),
-                    Comparison::Below { .. } => known.high.is_some(),
+                    Comparison::Equal => column_bounds.equal.is_some(),
+                    Comparison::Above { .. } => column_bounds.low.is_some(),
+                    Comparison::Below { .. } => column_bounds.high.is_some(),
                 }
             };
             if found.iter().any(taken) {
@@ -302,7 +303,11 @@ fn key_column(key: &[usize], expr: &TypedScalar) -> Option<usize> {
 
 /// If `scalar` compares a key column with a constant, returns the column's position in the key and the comparison.
 /// Fails with `CompileError::Unknown` if only the general executor can encode keys of the column's type.
-fn bound(table: &TableDescriptor, key: &[usize], scalar: &Scalar) -> Result<Option<(usize, KeyValue)>, CompileError> {
+fn column_comparison(
+    table: &TableDescriptor,
+    key: &[usize],
+    scalar: &Scalar,
+) -> Result<Option<(usize, KeyValue)>, CompileError> {
     let Scalar::Call(operator, operands) = scalar else { return Ok(None) };
     let (column, constant) = match operands[..] {
         [Scalar::Column(column), _] => (column, 1),

@@ -30,7 +30,7 @@ const SPARE_ROWS: usize = 8;
 
 /// Evaluates the expressions that index columns must equal. Returns `None` if no row can match, for example because a
 /// value is NULL or out of the column's range.
-fn values(of: &[KeyValue], env: &Env<'_>) -> SqlResult<Option<Vec<Datum>>> {
+fn equality_values(of: &[KeyValue], env: &Env<'_>) -> SqlResult<Option<Vec<Datum>>> {
     let mut values = Vec::with_capacity(of.len() + 1);
     for value in of {
         let FittedValue::Value(datum) = value.eval(env)? else { return Ok(None) };
@@ -42,7 +42,7 @@ fn values(of: &[KeyValue], env: &Env<'_>) -> SqlResult<Option<Vec<Datum>>> {
 fn points(points: &[Vec<KeyValue>], form: &KeyForm, env: &Env<'_>) -> SqlResult<Vec<Bytes>> {
     let mut keys = Vec::with_capacity(points.len());
     for point in points {
-        if let Some(values) = values(point, env)? {
+        if let Some(values) = equality_values(point, env)? {
             keys.push(form.key_of(&values)?);
         }
     }
@@ -53,11 +53,12 @@ fn points(points: &[Vec<KeyValue>], form: &KeyForm, env: &Env<'_>) -> SqlResult<
 /// Returns `None` if the range is empty.
 pub(super) fn key_range(
     prefix: &[KeyValue],
-    (low, high): (Option<&Bound>, Option<&Bound>),
+    low: Option<&Bound>,
+    high: Option<&Bound>,
     form: &KeyForm,
     env: &Env<'_>,
 ) -> SqlResult<Option<KeyRange>> {
-    let Some(values) = values(prefix, env)? else { return Ok(None) };
+    let Some(values) = equality_values(prefix, env)? else { return Ok(None) };
     let start = form.key_of(&values)?;
     let Some((_, column)) = form.columns().get(values.len()) else {
         return Ok(Some(KeyRange::new(start.clone(), prefix_end(&start))));
@@ -73,7 +74,7 @@ pub fn spans(access: &Access, form: &KeyForm, env: &Env<'_>) -> SqlResult<Spans>
     Ok(match access {
         Access::Points(of) => Spans::Points(points(of, form, env)?),
         Access::Range { prefix, low, high } => {
-            Spans::Ranges(key_range(prefix, (low.as_ref(), high.as_ref()), form, env)?.into_iter().collect())
+            Spans::Ranges(key_range(prefix, low.as_ref(), high.as_ref(), form, env)?.into_iter().collect())
         }
     })
 }

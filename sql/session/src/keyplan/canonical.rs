@@ -23,7 +23,7 @@ use super::compile::is_default;
 
 /// Returns whether PostgreSQL's grammar accepts `sql`, and finds exactly those parts of `statement` in it that a key
 /// plan can use.
-pub fn is_read_alike(sql: &str, statement: &Statement) -> bool {
+pub fn has_same_tree_in_grammar(sql: &str, statement: &Statement) -> bool {
     let mut printer = Printer { text: String::with_capacity(2 * sql.len()), checked_types: Vec::new() };
     printer.statement(statement).is_some() && pg::parsed::have_same_tree(sql, &printer.text)
 }
@@ -280,8 +280,8 @@ impl Printer {
     fn type_name(&mut self, data_type: &DataType) -> Option<()> {
         let name = data_type.to_string();
         if !self.checked_types.contains(data_type) {
-            let own = type_names::column_type(data_type).ok()?;
-            type_names::of_postgresql(&name).ok().filter(|named| *named == own)?;
+            let key_plan_type = type_names::column_type(data_type).ok()?;
+            type_names::of_postgresql(&name).ok().filter(|named| *named == key_plan_type)?;
             self.checked_types.push(data_type.clone());
         }
         self.put(&name);

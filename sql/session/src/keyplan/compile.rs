@@ -28,7 +28,6 @@ const OPERATORS: &[&str] = &["=", "<>", "<", "<=", ">", ">=", "+", "-", "*", "/"
 
 /// A plan and its parameters' types.
 pub struct CompiledPlan {
-    /// The compiled plan.
     pub plan: KeyPlan,
     /// The types of all parameters, up to the highest one that the statement uses.
     pub params: Vec<PgType>,
@@ -56,7 +55,8 @@ pub fn compile(
         Statement::Delete(delete) => delete_rows(delete, catalog, params),
         _ => Err(CompileError::Unknown),
     };
-    let is_declined = matches!(compiled, Err(CompileError::Unknown)) || !canonical::is_read_alike(sql, statement);
+    let is_declined =
+        matches!(compiled, Err(CompileError::Unknown)) || !canonical::has_same_tree_in_grammar(sql, statement);
     if is_declined { Err(CompileError::Unknown) } else { compiled }
 }
 
@@ -74,7 +74,7 @@ fn plain_table(from: &TableWithJoins, catalog: &CatalogSnapshot) -> Result<(Tabl
     if !with_hints.is_empty() || !partitions.is_empty() || renamed {
         return Err(CompileError::Unknown);
     }
-    let table = known_table(name, catalog)?;
+    let table = resolve_table(name, catalog)?;
     // A table with partitions or children needs the executor.
     if table.family.has_others_rows() {
         return Err(CompileError::Unknown);
@@ -82,7 +82,7 @@ fn plain_table(from: &TableWithJoins, catalog: &CatalogSnapshot) -> Result<(Tabl
     Ok((table, alias.as_ref().map(|alias| folded(&alias.name))))
 }
 
-fn known_table(name: &ObjectName, catalog: &CatalogSnapshot) -> Result<Table> {
+fn resolve_table(name: &ObjectName, catalog: &CatalogSnapshot) -> Result<Table> {
     let name = relation_name(name)?;
     // An unknown name may be a view or a system table, so leave it, and any error, to the analyser.
     let table = catalog.resolve(name.schema.as_deref(), &name.name).map_err(|_| CompileError::Unknown)?;
@@ -112,7 +112,7 @@ fn read(query: &Query, catalog: &CatalogSnapshot, params: StatementInputs) -> Re
     let projection = Projection::compile(&mut compiler, &table, &select.projection)?;
     let selection = access::select(&mut compiler, &table, select.selection.as_ref())?;
     let limit = limit(&mut compiler, query)?;
-    let order = order(&mut compiler, (query, select), &table, &selection)?;
+    let order = order(&mut compiler, query, select, &table, &selection)?;
     let short = match &selection.access {
         Access::Points(points) if lock.is_some() => {
             can_lock(&selection) && limit.is_none() && (points.len() == 1 || order == Order::Any)
@@ -130,12 +130,12 @@ fn read(query: &Query, catalog: &CatalogSnapshot, params: StatementInputs) -> Re
     if has_rival_index(&table, &selection) {
         return Err(CompileError::Unknown);
     }
-    let mut wanted = vec![false; table.columns.len()];
-    projection.mark_columns(&mut wanted);
-    selection.filter.iter().for_each(|filter| mark(filter, &mut wanted));
+    let mut needed_columns = vec![false; table.columns.len()];
+    projection.mark_columns(&mut needed_columns);
+    selection.filter.iter().for_each(|filter| mark(filter, &mut needed_columns));
     let params = compiler.params.finish()?;
     let reverse = order == Order::Descending;
-    let plan = ReadPlan { target: Target::new(table), selection, projection, wanted, reverse, limit, lock };
+    let plan = ReadPlan { target: Target::new(table), selection, projection, needed_columns, reverse, limit, lock };
     Ok(CompiledPlan { plan: KeyPlan::Read(plan), params })
 }
 
@@ -206,7 +206,8 @@ enum Order {
 /// sort.
 fn order(
     compiler: &mut Compiler<'_>,
-    (query, select): (&Query, &Select),
+    query: &Query,
+    select: &Select,
     table: &Table,
     selection: &Selection,
 ) -> Result<Order> {
@@ -228,7 +229,7 @@ fn order(
         if expression.with_fill.is_some() {
             return Err(CompileError::Unknown);
         }
-        if key[..fixed].iter().any(|known| known.at == column) {
+        if key[..fixed].iter().any(|fixed_column| fixed_column.at == column) {
             continue;
         }
         let Some(next) = rest.next().filter(|next| next.at == column) else { return Err(CompileError::Unknown) };
@@ -265,17 +266,17 @@ fn ordered_by(table: &Table, selection: &Selection) -> Vec<IndexColumn> {
 }
 
 /// Returns the scan direction that gives a key column the wanted order; `None` if neither does.
-fn direction(wanted: &OrderByOptions, column: &IndexColumn, table: &Table) -> Option<Order> {
+fn direction(requested: &OrderByOptions, column: &IndexColumn, table: &Table) -> Option<Order> {
     // Types stored in PostgreSQL's binary form are not encoded in sort order, so a key scan cannot satisfy ORDER BY.
     if table.columns[column.at].column_type.is_opaque() {
         return None;
     }
-    let descending = match wanted.sort {
+    let descending = match requested.sort {
         None | Some(OrderBySort::Asc) => false,
         Some(OrderBySort::Desc) => true,
         Some(OrderBySort::Using(_)) => return None,
     };
-    let nulls_first = wanted.nulls_first.unwrap_or(descending);
+    let nulls_first = requested.nulls_first.unwrap_or(descending);
     let nulls = table.columns[column.at].nullable;
     if descending == column.descending && (!nulls || nulls_first == column.nulls_first) {
         return Some(Order::Ascending);

@@ -105,7 +105,7 @@ pub struct ReadPlan {
     /// The select list.
     pub projection: Projection,
     /// For each column of the table, whether it has to be decoded.
-    pub wanted: Vec<bool>,
+    pub needed_columns: Vec<bool>,
     /// Whether a range is scanned backwards.
     pub reverse: bool,
     /// The LIMIT expression, if the query has one.

@@ -97,8 +97,8 @@ impl Projection {
     }
 
     /// Marks the columns of the table that are read.
-    pub fn mark_columns(&self, wanted: &mut [bool]) {
-        self.scalars.iter().for_each(|scalar| mark(scalar, wanted));
+    pub fn mark_columns(&self, needed_columns: &mut [bool]) {
+        self.scalars.iter().for_each(|scalar| mark(scalar, needed_columns));
     }
 
     /// Returns the selected columns' positions in the table. Returns `None` unless the select list consists only of
@@ -127,11 +127,11 @@ impl Projection {
 }
 
 /// Marks the columns that an expression reads.
-pub fn mark(scalar: &Scalar, wanted: &mut [bool]) {
+pub fn mark(scalar: &Scalar, needed_columns: &mut [bool]) {
     scalar.any(&mut |part| {
         match part {
-            Scalar::Column(at) => wanted[*at] = true,
-            Scalar::General(expression) => expression.columns().for_each(|at| wanted[at] = true),
+            Scalar::Column(at) => needed_columns[*at] = true,
+            Scalar::General(expression) => expression.columns().for_each(|at| needed_columns[at] = true),
             _ => {}
         }
         false

@@ -120,7 +120,7 @@ pub fn spans(plan: &KeyPlan, env: &Env<'_>) -> SqlResult<Option<Spans>> {
     Ok(Some(match &selection.access {
         Access::Points(points) => Spans::Points(point_keys(points, codec, env)?),
         Access::Range { prefix, low, high } => Spans::Ranges(
-            key_range(prefix, (low.as_ref(), high.as_ref()), &KeyForm::primary(&plan.target().table), env)?
+            key_range(prefix, low.as_ref(), high.as_ref(), &KeyForm::primary(&plan.target().table), env)?
                 .into_iter()
                 .collect(),
         ),
@@ -134,12 +134,12 @@ pub fn project<'r>(
     env: &Env<'_>,
     out: &mut Rows,
 ) -> SqlResult<()> {
-    let (stored, mut row) = (stored.into_iter(), vec![Datum::Null; plan.wanted.len()]);
+    let (stored, mut row) = (stored.into_iter(), vec![Datum::Null; plan.needed_columns.len()]);
     out.datums.reserve(stored.size_hint().0 * plan.projection.fields.len());
     for (key, value) in stored {
         row.fill(Datum::Null);
-        plan.target.codec.decode_into(key, StoredValue::Shared(value), Some(&plan.wanted), &mut row)?;
-        if passes(&plan.selection, &Env { row: &row, ..*env })? {
+        plan.target.codec.decode_into(key, StoredValue::Shared(value), Some(&plan.needed_columns), &mut row)?;
+        if passes_filter(&plan.selection, &Env { row: &row, ..*env })? {
             plan.projection.consume(&mut row, env, &mut out.datums)?;
             out.count += 1;
         }
@@ -147,7 +147,7 @@ pub fn project<'r>(
     Ok(())
 }
 
-fn passes(selection: &Selection, env: &Env<'_>) -> SqlResult<bool> {
+fn passes_filter(selection: &Selection, env: &Env<'_>) -> SqlResult<bool> {
     match &selection.filter {
         Some(filter) => Ok(filter.truth(env)? == Some(true)),
         None => Ok(true),
@@ -195,7 +195,7 @@ pub async fn read(plan: &Arc<KeyPlan>, work: &ExecutionState<'_>) -> SqlResult<R
             Ok(Read::Rows(rows))
         }
         Access::Range { prefix, low, high } => {
-            let range = key_range(prefix, (low.as_ref(), high.as_ref()), &KeyForm::primary(&read.target.table), &env)?;
+            let range = key_range(prefix, low.as_ref(), high.as_ref(), &KeyForm::primary(&read.target.table), &env)?;
             let Some(range) = range.filter(|_| limit != Some(0)) else { return Ok(Read::Rows(Rows::default())) };
             let options =
                 ScanOptions { range, limit: limit.unwrap_or(0), reverse: read.reverse, ..ScanOptions::default() };
@@ -224,8 +224,16 @@ async fn lock_points(
         let rows = locking.lock_as(txn, table, &keys, clause.mode, clause.on_locked).await?;
         Ok(keys.into_iter().zip(rows).collect())
     };
-    let found =
-        locked_rows(&plan.target, &plan.selection, work, txn, keys, (clause.mode, clause.on_locked), lock).await?;
+    let found = locked_rows(
+        &plan.target,
+        &plan.selection,
+        work,
+        txn,
+        keys,
+        RowLockOptions { mode: clause.mode, on_locked: clause.on_locked },
+        lock,
+    )
+    .await?;
     let mut rows = Rows { count: found.len(), datums: Vec::new() };
     for (_, row) in &found {
         plan.projection.eval(&work.env(row), &mut rows.datums)?;
@@ -283,7 +291,7 @@ pub async fn write(plan: &KeyPlan, work: &ExecutionState<'_>) -> SqlResult<Rows>
 async fn insert(plan: &InsertPlan, work: &ExecutionState<'_>) -> SqlResult<Rows> {
     let row_id = plan.target.table.row_id();
     let mut rows = Vec::with_capacity(plan.rows.len());
-    let drawn = draw(plan, work).await?;
+    let drawn = take_sequence_values(plan, work).await?;
     for (at, scalars) in plan.rows.iter().enumerate() {
         let env = work.env(drawn.get(at).map_or(&[], Vec::as_slice));
         let mut row = scalars.iter().map(|scalar| scalar.eval(&env)).collect::<SqlResult<Vec<Datum>>>()?;
@@ -296,15 +304,15 @@ async fn insert(plan: &InsertPlan, work: &ExecutionState<'_>) -> SqlResult<Rows>
     plan.target.insert(txn, &rows, work.options(plan.target.table.storage_id)).await?;
     work.reader.wrote(Counter::Inserted, &plan.target.table, rows.len());
     work.enforce_constraints(&plan.target.table, rows.len(), |at| RowChange::Insert(&rows[at])).await?;
-    give_back(plan.returning.as_ref(), &rows, work)
+    return_sequence_values(plan.returning.as_ref(), &rows, work)
 }
 
 /// Takes the sequence values for all rows of an INSERT, with one call per sequence.
-async fn draw(plan: &InsertPlan, work: &ExecutionState<'_>) -> SqlResult<Vec<Vec<Datum>>> {
+async fn take_sequence_values(plan: &InsertPlan, work: &ExecutionState<'_>) -> SqlResult<Vec<Vec<Datum>>> {
     let mut drawn: Vec<Vec<Datum>> = plan.draws.iter().map(|row| vec![Datum::Null; row.len()]).collect();
     let mut sequences: Vec<&Sequence> = Vec::new();
     for sequence in plan.draws.iter().flatten() {
-        if !sequences.iter().any(|known| known.id == sequence.id) {
+        if !sequences.iter().any(|listed| listed.id == sequence.id) {
             sequences.push(sequence);
         }
     }
@@ -324,7 +332,11 @@ async fn draw(plan: &InsertPlan, work: &ExecutionState<'_>) -> SqlResult<Vec<Vec
     Ok(drawn)
 }
 
-fn give_back(returning: Option<&Projection>, rows: &[Vec<Datum>], work: &ExecutionState<'_>) -> SqlResult<Rows> {
+fn return_sequence_values(
+    returning: Option<&Projection>,
+    rows: &[Vec<Datum>],
+    work: &ExecutionState<'_>,
+) -> SqlResult<Rows> {
     let mut out = Rows { count: rows.len(), datums: Vec::new() };
     if let Some(returning) = returning {
         for row in rows {
@@ -337,7 +349,7 @@ fn give_back(returning: Option<&Projection>, rows: &[Vec<Datum>], work: &Executi
 async fn modify(plan: &ModifyPlan, work: &ExecutionState<'_>) -> SqlResult<Rows> {
     let target = &plan.target;
     let txn = work.reader.txn(target.table.storage_id);
-    let changes = changes_of(plan, work, chosen(plan, work, txn).await?)?;
+    let changes = changes_of(plan, work, rows_to_change(plan, work, txn).await?)?;
     if plan.assignments.is_some() {
         let order = target.update(txn, &changes, work.options(target.table.storage_id)).await?;
         work.reader.wrote(Counter::Updated, &target.table, changes.len());
@@ -351,7 +363,7 @@ async fn modify(plan: &ModifyPlan, work: &ExecutionState<'_>) -> SqlResult<Rows>
         work.enforce_constraints(&target.table, changes.len(), |at| RowChange::Delete(&changes[at].row)).await?;
     }
     let rows: Vec<Vec<Datum>> = changes.into_iter().map(|change| change.row).collect();
-    give_back(plan.returning.as_ref(), &rows, work)
+    return_sequence_values(plan.returning.as_ref(), &rows, work)
 }
 
 /// Computes the change that the UPDATE or DELETE makes to each row.
@@ -382,19 +394,23 @@ async fn lock_mode(plan: &ModifyPlan, work: &ExecutionState<'_>, txn: &Txn, keys
     if !assigns_key(plan) {
         return Ok(if plan.assignments.is_some() { RowLockMode::NoKeyWrite } else { RowLockMode::KeyWrite });
     }
-    let seen = Box::pin(seen_rows(&plan.target, &plan.selection, work, txn, keys.to_vec())).await?;
-    Ok(plan.target.update_lock(&changes_of(plan, work, seen)?))
+    let visible_rows = Box::pin(snapshot_rows(&plan.target, &plan.selection, work, txn, keys.to_vec())).await?;
+    Ok(plan.target.update_lock(&changes_of(plan, work, visible_rows)?))
 }
 
 /// Returns the rows that an UPDATE or DELETE changes. Locks them, unless the statement runs without row locks or reads
 /// its row speculatively.
-async fn chosen(plan: &ModifyPlan, work: &ExecutionState<'_>, txn: &Txn) -> SqlResult<Vec<(Bytes, Vec<Datum>)>> {
+async fn rows_to_change(
+    plan: &ModifyPlan,
+    work: &ExecutionState<'_>,
+    txn: &Txn,
+) -> SqlResult<Vec<(Bytes, Vec<Datum>)>> {
     let Access::Points(points) = &plan.selection.access else {
         return Err(SqlError::internal("a range was compiled into a write"));
     };
     let keys = row_keys(points, &plan.selection, &plan.target, txn, &work.env(&[])).await?;
     let Some(locking) = work.locking(plan.target.table.storage_id) else {
-        return seen_rows(&plan.target, &plan.selection, work, txn, keys).await;
+        return snapshot_rows(&plan.target, &plan.selection, work, txn, keys).await;
     };
     // Try to read the row from a local follower without locking it; the commit then verifies that it was current. Do
     // not do this for an UPDATE of a key column, which must take a stronger row lock.
@@ -413,7 +429,16 @@ async fn chosen(plan: &ModifyPlan, work: &ExecutionState<'_>, txn: &Txn) -> SqlR
         };
         Ok(keys.into_iter().zip(rows).collect())
     };
-    locked_rows(&plan.target, &plan.selection, work, txn, keys, (mode, OnLocked::Wait), lock).await
+    locked_rows(
+        &plan.target,
+        &plan.selection,
+        work,
+        txn,
+        keys,
+        RowLockOptions { mode, on_locked: OnLocked::Wait },
+        lock,
+    )
+    .await
 }
 
 /// Returns whether an UPDATE could violate a constraint: the table has a CHECK or a partition bound, or the statement
@@ -450,15 +475,15 @@ async fn check_and_lock(
         Ok(rows) => return Ok(rows),
         Err(blocked) => blocked,
     };
-    let seen = seen_rows(&plan.target, &plan.selection, work, txn, keys.to_vec()).await?;
-    for change in changes_of(plan, work, seen)?.iter().filter(|change| change.old_key <= blocked) {
+    let visible_rows = snapshot_rows(&plan.target, &plan.selection, work, txn, keys.to_vec()).await?;
+    for change in changes_of(plan, work, visible_rows)?.iter().filter(|change| change.old_key <= blocked) {
         plan.target.check_row(&change.row, work.settings)?;
     }
     locking.lock(txn, keys, mode, false).await
 }
 
 /// Returns the rows under `keys` that the snapshot sees and that pass the WHERE filter.
-async fn seen_rows(
+async fn snapshot_rows(
     target: &Target,
     selection: &Selection,
     work: &ExecutionState<'_>,
@@ -474,11 +499,17 @@ async fn seen_rows(
     for (key, value) in keys.into_iter().zip(values) {
         let Some(value) = value else { continue };
         let row = target.codec.decode(&key, &value)?;
-        if passes(selection, &work.env(&row))? {
+        if passes_filter(selection, &work.env(&row))? {
             rows.push((key, row));
         }
     }
     Ok(rows)
+}
+
+/// How strongly rows are locked, and what happens at a row that another transaction has locked.
+struct RowLockOptions {
+    mode: RowLockMode,
+    on_locked: OnLocked,
 }
 
 /// Locks the rows under `keys` by calling `lock`. Returns the newest version of each row, if it passes the filter.
@@ -491,7 +522,7 @@ async fn locked_rows<L>(
     work: &ExecutionState<'_>,
     txn: &Txn,
     mut keys: Vec<Bytes>,
-    (mode, on_locked): (RowLockMode, OnLocked),
+    RowLockOptions { mode, on_locked }: RowLockOptions,
     lock: impl FnOnce(Vec<Bytes>) -> L,
 ) -> SqlResult<Vec<(Bytes, Vec<Datum>)>>
 where
@@ -499,8 +530,8 @@ where
 {
     let one_snapshot = work.locking.as_ref().is_some_and(|l| l.isolation.keeps_snapshot());
     if one_snapshot || selection.filter.is_some() {
-        let seen = seen_rows(target, selection, work, txn, keys).await?;
-        keys = seen.into_iter().map(|(key, _)| key).collect();
+        let visible_rows = snapshot_rows(target, selection, work, txn, keys).await?;
+        keys = visible_rows.into_iter().map(|(key, _)| key).collect();
     }
     if keys.is_empty() {
         return Ok(Vec::new());
@@ -524,12 +555,12 @@ where
         let row = target.codec.decode(&key, &value)?;
         // Recheck the WHERE clause on the locked row. The filter lacks the conditions on the primary key, so for a
         // lookup by primary key also check that the key is unchanged.
-        match (selection.index.is_some() || key == asked) && passes(selection, &work.env(&row))? {
+        match (selection.index.is_some() || key == asked) && passes_filter(selection, &work.env(&row))? {
             true => rows.push((key, row)),
             false => unwanted.push(key),
         }
     }
-    unwanted.retain(|key| rows.iter().all(|(kept, _)| kept != key));
+    unwanted.retain(|key| rows.iter().all(|(locked_key, _)| locked_key != key));
     if !unwanted.is_empty() {
         txn.unlock_rows(&unwanted, place);
     }

@@ -79,11 +79,11 @@ impl StoredRows {
     /// Decodes the value at this row and result column.
     pub fn datum(&self, row: usize, column: usize) -> SqlResult<Datum> {
         let ((key, stored), target) = (&self.rows[row], self.plan.target());
-        let (wanted, mut found) = (self.columns[column], Datum::Null);
+        let (position, mut found) = (self.columns[column], Datum::Null);
         target.codec.cells(
             key,
             StoredValue::Shared(stored),
-            |at| at == wanted,
+            |at| at == position,
             |at, cell| {
                 found = match cell {
                     Cell::Field(payload) => {

@@ -175,7 +175,8 @@ impl StatementPlanner {
     /// text. The second caches the plan, if other sessions can safely use it.
     pub fn offer_text(
         &self,
-        (sql, command): (&str, &Command),
+        sql: &str,
+        command: &Command,
         declared: &[PgType],
         plan: &Arc<StatementPlan>,
         analysis: &Arc<Analysis>,
@@ -184,7 +185,7 @@ impl StatementPlanner {
         let Some(key) = scope.key(sql, false, declared.to_vec()).filter(|_| is_shareable(plan)) else { return };
         let entry = match self.cache.get(&key) {
             None => Entry::default(),
-            Some(known) if known.failures > 0 => return,
+            Some(cached) if cached.failures > 0 => return,
             Some(_) => match analyze_twice([sql, sql], [declared, declared], analysis) {
                 Some([later, now]) if later.is_instance(&[], &now) => {
                     let source = Some((command.clone(), Arc::clone(analysis)));
@@ -202,13 +203,13 @@ impl StatementPlanner {
         let (key, literals) = scope.shape_key(sql)?;
         let entry = self.cache.get(&key)?;
         let pairs = || literals.iter().zip(&entry.constants);
-        if pairs()
-            .any(|(literal, known)| known.as_deref().is_some_and(|known| *known != sql[literal.start..literal.end]))
-        {
+        if pairs().any(|(literal, constant)| {
+            constant.as_deref().is_some_and(|constant| *constant != sql[literal.start..literal.end])
+        }) {
             return None;
         }
         let plan = entry.valid_plan(scope.catalog)?;
-        let varying = pairs().filter(|(_, known)| known.is_none()).map(|(literal, _)| literal);
+        let varying = pairs().filter(|(_, constant)| constant.is_none()).map(|(literal, _)| literal);
         scope.values(sql, varying, &plan.param_types).map(|values| (plan, values))
     }
 
@@ -216,39 +217,45 @@ impl StatementPlanner {
     /// caches one plan for all statements that differ from it only in their literals.
     pub fn offer_shape(&self, sql: &str, plan: &StatementPlan, analysis: &Analysis, scope: CacheScope<'_>) {
         let Some((key, literals)) = is_shareable(plan).then(|| scope.shape_key(sql)).flatten() else { return };
-        let (known, version) = (self.cache.get(&key), Some(scope.catalog.version));
-        let kept = known.as_ref().and_then(|known| known.valid_plan(scope.catalog));
-        if kept.as_ref().is_some_and(|kept| matches!(kept.kind, PlanKind::Key(_))) {
+        let (cached, version) = (self.cache.get(&key), Some(scope.catalog.version));
+        let valid_plan = cached.as_ref().and_then(|cached| cached.valid_plan(scope.catalog));
+        if valid_plan.as_ref().is_some_and(|valid_plan| matches!(valid_plan.kind, PlanKind::Key(_))) {
             return;
         }
         let texts = literals.iter().map(|literal| &sql[literal.start..literal.end]);
-        let entry = match (&plan.kind, known) {
-            (PlanKind::Key(_), Some(known)) if known.no_key_plan_at == version => return,
+        let entry = match (&plan.kind, cached) {
+            (PlanKind::Key(_), Some(cached)) if cached.no_key_plan_at == version => return,
             (PlanKind::Key(_), _) => {
                 let [text, _] = aligned_texts(sql, &literals);
                 let plan = self.compile_shape(&text, &key.types, scope.catalog).map(Arc::new);
                 Entry { plan, constants: vec![None; literals.len()], no_key_plan_at: version, ..Entry::default() }
             }
             (_, None) => Entry { constants: texts.map(|text| Some(text.to_owned())).collect(), ..Entry::default() },
-            (_, Some(known)) => {
+            (_, Some(cached)) => {
                 let constants = Vec::from_iter(
-                    texts.zip(&known.constants).map(|(text, known)| known.clone().filter(|known| known == text)),
+                    texts
+                        .zip(&cached.constants)
+                        .map(|(text, constant)| constant.clone().filter(|constant| constant == text)),
                 );
                 let varying = Vec::from_iter(
-                    literals.iter().zip(&constants).filter(|(_, known)| known.is_none()).map(|(literal, _)| *literal),
+                    literals
+                        .iter()
+                        .zip(&constants)
+                        .filter(|(_, constant)| constant.is_none())
+                        .map(|(literal, _)| *literal),
                 );
                 if varying.is_empty()
-                    || known.failures == MAX_ATTEMPTS
-                    || (kept.is_some() && constants == known.constants)
+                    || cached.failures == MAX_ATTEMPTS
+                    || (valid_plan.is_some() && constants == cached.constants)
                 {
                     return;
                 }
                 match Self::parameterize(sql, &varying, analysis, scope) {
                     Some(plan) => Entry { plan: Some(Arc::new(plan)), constants, ..Entry::default() },
                     None => Entry {
-                        plan: kept,
-                        constants: known.constants.clone(),
-                        failures: known.failures + 1,
+                        plan: valid_plan,
+                        constants: cached.constants.clone(),
+                        failures: cached.failures + 1,
                         ..Entry::default()
                     },
                 }
@@ -291,12 +298,14 @@ fn is_shareable(plan: &StatementPlan) -> bool {
 fn analyze_twice(
     texts: [&str; 2],
     declared: [&[PgType]; 2],
-    Analysis { catalog, facts }: &Analysis,
+    Analysis { catalog, session_snapshot }: &Analysis,
 ) -> Option<[QueryStatement; 2]> {
-    let later =
-        pg::SessionSnapshot { transaction_start: facts.transaction_start + 182 * DAY_US + DAY_US / 7, ..facts.clone() };
+    let later = pg::SessionSnapshot {
+        transaction_start: session_snapshot.transaction_start + 182 * DAY_US + DAY_US / 7,
+        ..session_snapshot.clone()
+    };
     let first = QueryStatement::analyze(texts[0], catalog, declared[0], &later).ok()?;
-    Some([first, QueryStatement::analyze(texts[1], catalog, declared[1], facts).ok()?])
+    Some([first, QueryStatement::analyze(texts[1], catalog, declared[1], session_snapshot).ok()?])
 }
 
 /// Returns whether a literal of this type can safely be replaced by a parameter in a cached plan. That excludes types

@@ -59,8 +59,11 @@ impl StatementPlanner {
         let compiled = compile::compile(text, &statement, catalog, StatementInputs::new(types, None)).ok()?;
         let fits = compiled.params.len() == types.len() && is_permitted(&compiled.plan, catalog);
         let plan = StatementPlan::key(compiled.plan, compiled.params, catalog);
-        (fits && !fires(&plan, catalog) && !shows_names(&plan) && check_materialized(&plan, catalog).is_ok())
-            .then_some(plan)
+        (fits
+            && !has_triggers_or_rules(&plan, catalog)
+            && !shows_names(&plan)
+            && check_materialized(&plan, catalog).is_ok())
+        .then_some(plan)
     }
 
     /// Plans a parsed statement.
@@ -112,7 +115,8 @@ impl StatementPlanner {
                 Ok(StatementPlan { as_of: Some(Arc::clone(time)), ..plan })
             }
             Command::Rows(Some(parsed)) if parsed.is_parsed_from(sql) => {
-                let statement = QueryStatement::analyze_parsed(parsed, sql, catalog, options.declared, options.facts);
+                let statement =
+                    QueryStatement::analyze_parsed(parsed, sql, catalog, options.declared, options.session_snapshot);
                 statement.and_then(|statement| executor_plan(statement, catalog)).map_err(|error| locate(error, sql))
             }
             Command::Rows(_) => self.analyze(sql, catalog, options, None).map_err(|error| locate(error, sql)),
@@ -130,12 +134,13 @@ impl StatementPlanner {
         options: PlanOptions<'_>,
     ) -> SqlResult<StatementPlan> {
         self.count_run();
-        let inputs = |types: &[PgType]| StatementInputs::new(types, Some(values::input_settings(options.facts)));
+        let inputs =
+            |types: &[PgType]| StatementInputs::new(types, Some(values::input_settings(options.session_snapshot)));
         match compile::compile(sql, statement, catalog, inputs(options.declared)) {
             Ok(compiled) if is_permitted(&compiled.plan, catalog) => {
                 let plan = StatementPlan::key(compiled.plan, compiled.params, catalog);
                 check_materialized(&plan, catalog)?;
-                let needs_executor = fires(&plan, catalog) || shows_names(&plan);
+                let needs_executor = has_triggers_or_rules(&plan, catalog) || shows_names(&plan);
                 return if needs_executor { self.analyze(sql, catalog, options, None) } else { Ok(plan) };
             }
             Err(CompileError::Error(error)) => return self.analyze(sql, catalog, options, Some(error)),
@@ -153,20 +158,22 @@ impl StatementPlanner {
         options: PlanOptions<'_>,
         refused: Option<SqlError>,
     ) -> SqlResult<StatementPlan> {
-        if let Some(error) = refused.as_ref().filter(|error| !may_be_unknown(error)) {
+        if let Some(error) = refused.as_ref().filter(|error| !may_be_compiler_limit(error)) {
             return Err(error.clone());
         }
         let plan =
-            QueryStatement::analyze(sql, catalog, options.declared, options.facts).map_err(|error| match refused {
-                // The key plan compiler's error is more specific than the analyser's "not supported". The exception is
-                // "unknown table", because that compiler does not know the system tables.
-                Some(refused)
-                    if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED
-                        && refused.sqlstate != SqlState::UNDEFINED_TABLE =>
-                {
-                    refused
+            QueryStatement::analyze(sql, catalog, options.declared, options.session_snapshot).map_err(|error| {
+                match refused {
+                    // The key plan compiler's error is more specific than the analyser's "not supported". The exception is
+                    // "unknown table", because that compiler does not know the system tables.
+                    Some(refused)
+                        if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED
+                            && refused.sqlstate != SqlState::UNDEFINED_TABLE =>
+                    {
+                        refused
+                    }
+                    _ => error,
                 }
-                _ => error,
             })?;
         executor_plan(plan, catalog)
     }
@@ -217,7 +224,7 @@ fn check_materialized(plan: &StatementPlan, catalog: &CatalogSnapshot) -> SqlRes
 
 /// Returns whether the plan writes a table with triggers or rules, directly or through foreign keys. That needs the
 /// executor.
-fn fires(plan: &StatementPlan, catalog: &CatalogSnapshot) -> bool {
+fn has_triggers_or_rules(plan: &StatementPlan, catalog: &CatalogSnapshot) -> bool {
     let inserts = match &plan.kind {
         PlanKind::Key(plan) => matches!(**plan, KeyPlan::Insert(_)),
         _ => false,
@@ -247,7 +254,7 @@ fn check_cursor(cursor: &pg::DeclareCursor, query: &StatementPlan) -> SqlResult<
 
 /// Returns whether the key plan compiler's error may just reflect that compiler's limits, so that the statement should
 /// be tried in the executor.
-fn may_be_unknown(error: &SqlError) -> bool {
+fn may_be_compiler_limit(error: &SqlError) -> bool {
     let state = error.sqlstate.0;
     // Class 22 and 55P04 are included because only the analyser reports the position of an invalid value.
     ["0A", "22", "42", "55P04", "XX"].iter().any(|class| state.starts_with(class))

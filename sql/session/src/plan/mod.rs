@@ -80,7 +80,7 @@ pub struct StatementPlan {
     /// The time of AS OF SYSTEM TIME, if the statement reads the past.
     pub as_of: Option<Arc<AsOfTime>>,
     /// The foreign key and deferrable-constraint checks needed if the statement runs as direct key accesses.
-    pub linked: ConstraintChecks,
+    pub constraint_checks: ConstraintChecks,
 }
 
 /// The session's inputs to the analysis of a statement.
@@ -89,7 +89,7 @@ pub struct PlanOptions<'a> {
     /// The parameter types that the client has declared, from `$1` on. The statement may have more parameters.
     pub declared: &'a [PgType],
     /// The session's settings and current time, used to parse literals.
-    pub facts: &'a pg::SessionSnapshot,
+    pub session_snapshot: &'a pg::SessionSnapshot,
 }
 
 /// The context in which a statement's names and literals were resolved.
@@ -98,7 +98,7 @@ pub struct Analysis {
     /// The catalog snapshot in which the names were resolved. It includes the session's search path and user.
     pub catalog: Arc<CatalogSnapshot>,
     /// The session's settings and current time, as used to parse literals.
-    pub facts: pg::SessionSnapshot,
+    pub session_snapshot: pg::SessionSnapshot,
 }
 
 /// The checks of foreign keys and deferrable constraints that a write statement needs.
@@ -119,7 +119,8 @@ impl ConstraintChecks {
         // Generated columns change with the columns that they are computed from.
         let generated = table.visible().filter(|(_, column)| column.generated.is_some() && !assigned.is_empty());
         let assigned = Vec::from_iter(assigned.iter().copied().chain(generated.map(|(at, _)| at)));
-        let own = table.foreign_keys.iter().any(|key| key.columns.iter().any(|at| assigned.contains(at)));
+        let changes_foreign_key =
+            table.foreign_keys.iter().any(|key| key.columns.iter().any(|at| assigned.contains(at)));
         let unique = table.indexes.iter().filter(|index| index.unique);
         let keys =
             table.key.iter().copied().chain(unique.flat_map(|index| index.columns.iter().map(|column| column.at)));
@@ -127,8 +128,9 @@ impl ConstraintChecks {
         // because a deferred check finds its row by the primary key.
         let shared = table.indexes.iter().filter(|index| index.is_deferrable());
         let shared = shared.flat_map(|index| &index.columns).any(|column| assigned.contains(&column.at));
-        let linked = own || shared || (table.is_linked() && keys.into_iter().any(|at| assigned.contains(&at)));
-        if linked || table.has_exclusion() { ConstraintChecks::Keys } else { ConstraintChecks::No }
+        let needs_checks =
+            changes_foreign_key || shared || (table.is_linked() && keys.into_iter().any(|at| assigned.contains(&at)));
+        if needs_checks || table.has_exclusion() { ConstraintChecks::Keys } else { ConstraintChecks::No }
     }
     fn inserting(table: &TableDescriptor) -> Self {
         if table.checks_new_rows() { ConstraintChecks::NewRows } else { ConstraintChecks::No }
@@ -149,7 +151,7 @@ impl ConstraintChecks {
     }
 
     /// Returns the table locks that a statement on `table` needs, including those on tables linked by foreign keys.
-    fn reached(self, table: u32, mode: Mode, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
+    fn table_locks(self, table: u32, mode: Mode, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
         match self {
             ConstraintChecks::No => vec![(table, mode)],
             ConstraintChecks::NewRows => catalog.reached_by_insert(table),
@@ -169,13 +171,13 @@ impl StatementPlan {
             tables: Vec::new(),
             writes: false,
             volatile: false,
-            linked: ConstraintChecks::No,
+            constraint_checks: ConstraintChecks::No,
             as_of: None,
         }
     }
 
     fn key(plan: KeyPlan, param_types: Vec<PgType>, catalog: &CatalogSnapshot) -> Self {
-        let linked = ConstraintChecks::of_key_plan(&plan);
+        let constraint_checks = ConstraintChecks::of_key_plan(&plan);
         let table = plan.target().table.id;
         let mode = match (plan.writes(), plan.locks()) {
             (true, _) => Mode::RowExclusive,
@@ -184,7 +186,7 @@ impl StatementPlan {
         };
         StatementPlan {
             fields: plan.projection().map(|projection| projection.fields.clone().into()),
-            tables: linked.reached(table, mode, catalog),
+            tables: constraint_checks.table_locks(table, mode, catalog),
             writes: plan.writes() || plan.locks(),
             // Only reads need this flag, and a SELECT that compiles to a key plan never calls a volatile function.
             volatile: false,
@@ -192,7 +194,7 @@ impl StatementPlan {
             version: catalog.plan_version(),
             actor: catalog.searched().actor,
             param_types,
-            linked,
+            constraint_checks,
             ..StatementPlan::plain(PlanKind::Empty)
         }
     }
@@ -268,7 +270,7 @@ impl StatementPlan {
 
     /// Returns whether a read that failed with `error` should be rerun in the executor. Key plans fail with 0A000 on a
     /// numeric of more than 38 digits, which the executor can handle.
-    pub fn may_be_wider(&self, error: &SqlError) -> bool {
+    pub fn needs_executor_after(&self, error: &SqlError) -> bool {
         matches!(self.kind, PlanKind::Key(_)) && !self.writes && error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED
     }
 

@@ -52,11 +52,11 @@ impl QueryStatement {
         sql: &str,
         catalog: &Arc<CatalogSnapshot>,
         declared: &[PgType],
-        facts: &pg::SessionSnapshot,
+        session_snapshot: &pg::SessionSnapshot,
     ) -> SqlResult<Self> {
         let statements = pg::parse(sql).map_err(|error| SqlError::located(error, sql))?;
         let [parsed] = &statements[..] else { return Err(unsupported()) };
-        Self::analyze_parsed(parsed, sql, catalog, declared, facts)
+        Self::analyze_parsed(parsed, sql, catalog, declared, session_snapshot)
     }
 
     /// Like [`Self::analyze`], for a statement that has been parsed from `sql`.
@@ -65,39 +65,42 @@ impl QueryStatement {
         sql: &str,
         catalog: &Arc<CatalogSnapshot>,
         declared: &[PgType],
-        facts: &pg::SessionSnapshot,
+        session_snapshot: &pg::SessionSnapshot,
     ) -> SqlResult<Self> {
         let located = |error| SqlError::located(error, sql);
         // Also load the types of the declared parameters into the analyser's catalog, since the text need not name
         // them.
         let types = declared.iter().filter_map(|pg_type| catalog.object(pg::oids::object_of(pg_type.oid())?));
-        let naming = types.fold(sql.to_owned(), |text, known| text + "\n" + &quoted(&known.name));
+        let naming = types.fold(sql.to_owned(), |text, object| text + "\n" + &quoted(&object.name));
         let tables = declared.iter().filter_map(|pg_type| catalog.by_id(pg::oids::table_of_type(pg_type.oid())?));
-        let naming = tables.fold(naming, |text, known| text + "\n" + &quoted(&known.name));
+        let naming = tables.fold(naming, |text, object| text + "\n" + &quoted(&object.name));
         let names = analyzer_catalog::of(&naming, catalog)?;
         let declared =
-            Vec::from_iter(declared.iter().map(|known| if *known == PgType::Unknown { 0 } else { known.oid() }));
-        let mut this =
+            Vec::from_iter(declared.iter().map(|pg_type| if *pg_type == PgType::Unknown { 0 } else { pg_type.oid() }));
+        let mut analyzed =
             QueryStatement { names: (naming, Arc::clone(&names)), write_kind: parsed.write_kind(), ..Self::default() };
         let mut types = Vec::new();
         let statements = match parsed.kind() {
             // The body of DO is compiled as an anonymous function that is private to this statement.
             Kind::Code => {
                 let mut names = Arc::unwrap_or_clone(names);
-                let call =
-                    pg::parse(&names.add_code(parsed, facts).map_err(located)?)?.pop().ok_or_else(unsupported)?;
-                this.tag = Some("DO");
-                vec![(Statement::new(&call, Arc::new(names), &[], false, facts)?, true)]
+                let call = pg::parse(&names.add_code(parsed, session_snapshot).map_err(located)?)?
+                    .pop()
+                    .ok_or_else(unsupported)?;
+                analyzed.tag = Some("DO");
+                vec![(Statement::new(&call, Arc::new(names), &[], false, session_snapshot)?, true)]
             }
             Kind::Rows => {
-                match Statement::by_rules(parsed, Arc::clone(&names), &declared, true, facts).map_err(located)? {
+                match Statement::by_rules(parsed, Arc::clone(&names), &declared, true, session_snapshot)
+                    .map_err(located)?
+                {
                     Some((products, original_types, no_copy)) => {
-                        (types, this.no_copy) = (original_types, no_copy.map(SqlError::from));
+                        (types, analyzed.no_copy) = (original_types, no_copy.map(SqlError::from));
                         products
                     }
                     None => {
-                        this.tag = parsed.is_call().then_some("CALL");
-                        let statement = Statement::with_needed_types(parsed, names, &declared, true, facts);
+                        analyzed.tag = parsed.is_call().then_some("CALL");
+                        let statement = Statement::with_needed_types(parsed, names, &declared, true, session_snapshot);
                         vec![(statement.map_err(located)?, true)]
                     }
                 }
@@ -108,16 +111,16 @@ impl QueryStatement {
             if statement.parameters().len() > types.len() || types.contains(&0) {
                 types = statement.parameters().to_vec();
             }
-            this.main = is_main.then_some(this.queries.len()).or(this.main);
+            analyzed.main = is_main.then_some(analyzed.queries.len()).or(analyzed.main);
             let query = CachedQuery::new(statement, sql.into(), catalog)?;
-            this.locks.extend(&query.locks);
-            this.queries.push(query);
+            analyzed.locks.extend(&query.locks);
+            analyzed.queries.push(query);
         }
-        this.has_domain_parameters = types.iter().any(|oid| catalog.has_domain(*oid));
-        let known = types.into_iter().map(PgType::from_oid).collect::<Option<_>>();
-        this.parameter_types =
-            known.ok_or_else(|| SqlError::unsupported("a parameter of a pseudo-type or of the row type of a view"))?;
-        Ok(this)
+        analyzed.has_domain_parameters = types.iter().any(|oid| catalog.has_domain(*oid));
+        let supported_types = types.into_iter().map(PgType::from_oid).collect::<Option<_>>();
+        analyzed.parameter_types = supported_types
+            .ok_or_else(|| SqlError::unsupported("a parameter of a pseudo-type or of the row type of a view"))?;
+        Ok(analyzed)
     }
 
     /// Wraps the query of a cursor that a function has opened.
@@ -156,7 +159,7 @@ impl QueryStatement {
     /// [`Statement::is_instance`].
     pub(super) fn is_instance(&self, values: &[Value], other: &QueryStatement) -> bool {
         Arc::ptr_eq(&self.names.1, &other.names.1)
-            && matches!((&self.queries[..], &other.queries[..]), ([own], [other]) if own.statement().is_instance(values, other.statement()))
+            && matches!((&self.queries[..], &other.queries[..]), ([query], [other]) if query.statement().is_instance(values, other.statement()))
     }
 
     /// Returns the result columns for RowDescription; `None` if the statement returns no rows.

@@ -138,14 +138,16 @@ pub struct Session {
     has_temporary: bool,
     /// Counts the changes that affect name resolution: of the schema, the search path or the user.
     schema_changes: u64,
-    view: settings::search_path::View,
+    catalog_views: settings::search_path::CatalogViews,
 }
 
 impl Session {
     pub fn new(
         node: Arc<SqlNode>,
         catalog: Arc<LeasedCatalog>,
-        (startup, role, database): (&Startup, u32, Database),
+        startup: &Startup,
+        role: u32,
+        database: Database,
     ) -> SqlResult<Self> {
         let gateway = Arc::clone(node.gateway());
         let backend = gateway.enter((startup, role, database), &catalog);
@@ -166,7 +168,7 @@ impl Session {
             deadline: None,
             has_temporary: false,
             schema_changes: 0,
-            view: settings::search_path::View::default(),
+            catalog_views: settings::search_path::CatalogViews::default(),
         };
         let clock = host::clock::StatementClock::new(Arc::clone(&session.gateway.config().clock));
         session.settings.format.clock = Some(Arc::new(clock));
@@ -201,7 +203,7 @@ impl Session {
         self.portals.close_unheld();
         self.rollback();
         if let Some(modes) = modes {
-            self.transaction.state = transaction::State::Failed { explicit: true, kept: None, modes };
+            self.transaction.state = transaction::State::Failed { explicit: true, resumable: None, modes };
         }
         SqlError::internal("internal error: the statement was ended, see the server's log")
     }
@@ -270,7 +272,7 @@ impl Session {
     /// Takes the notices raised since the last call. They must be sent before the next response.
     pub fn take_notices(&mut self) -> Vec<SqlError> {
         let mut notices = self.outbox.take_notices(&self.backend);
-        notices.retain(|notice| self.settings.shows(notice.severity));
+        notices.retain(|notice| self.settings.shows_severity(notice.severity));
         notices
     }
     /// Returns the changed settings to send as ParameterStatus messages, and clears that list. The first call returns

@@ -358,12 +358,12 @@ impl<'a> Compiler<'a> {
             return Err(CompileError::Unknown);
         }
         let types = [left.column_type.pg_type, right.column_type.pg_type];
-        let all = |test: fn(PgType) -> bool| types.iter().all(|own| *own == PgType::Unknown || test(*own));
+        let all = |test: fn(PgType) -> bool| types.iter().all(|pg_type| *pg_type == PgType::Unknown || test(*pg_type));
         let are_numbers = all(PgType::is_number);
         let are_alike = are_numbers
             || types[0] == types[1]
             || types.contains(&PgType::Unknown)
-            || all(|own| own.is_text() && own != PgType::Bpchar);
+            || all(|pg_type| pg_type.is_text() && pg_type != PgType::Bpchar);
         let (name, is_admitted) = match op {
             B::And => return Ok(typed(Scalar::And(self.condition(left)?, self.condition(right)?), PgType::Bool)),
             B::Or => return Ok(typed(Scalar::Or(self.condition(left)?, self.condition(right)?), PgType::Bool)),
@@ -468,7 +468,7 @@ pub fn assignment(input: TypedScalar, to: ColumnType, column: &str) -> Result<Sc
 /// Casts an expression to the type `to`. Fails with `CompileError::Unknown` if `context` allows no such cast.
 fn cast(input: TypedScalar, to: ColumnType, context: CastContext) -> CompileResult {
     let from = input.column_type;
-    let is_varying = |own: ColumnType| matches!(own.pg_type, PgType::Text | PgType::Varchar);
+    let is_varying = |candidate: ColumnType| matches!(candidate.pg_type, PgType::Text | PgType::Varchar);
     // A `character(n)` value is held without its trailing blanks. An explicit or assignment cast must add them back. An
     // implicit cast need not, because operators ignore them.
     let gets_blanks = from.pg_type == PgType::Bpchar && context != CastContext::Implicit;
@@ -482,7 +482,8 @@ fn cast(input: TypedScalar, to: ColumnType, context: CastContext) -> CompileResu
 /// Builds an operator or cast call, and evaluates it at once if it is constant. As in PostgreSQL, an error such as
 /// division by zero is then raised even if no row needs the value.
 fn call(function: Function, arguments: Vec<Scalar>) -> CompileResult {
-    let is_constant = function.is_immutable() && arguments.iter().all(|own| matches!(own, Scalar::Literal(_)));
+    let is_constant =
+        function.is_immutable() && arguments.iter().all(|argument| matches!(argument, Scalar::Literal(_)));
     let (gives, scalar) = (function.gives, Scalar::Call(Box::new(function), arguments));
     Ok(typed(if is_constant { Scalar::Literal(scalar.eval(&Env::of_row(&[]))?) } else { scalar }, gives))
 }

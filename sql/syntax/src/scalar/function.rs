@@ -25,9 +25,9 @@ impl Function {
     /// The operator that PostgreSQL chooses for these operands. `None` when there is no such operator, or several.
     pub fn operator(name: &'static str, operands: &[PgType]) -> Option<Function> {
         let builtin = Builtin::operator(name, &Vec::from_iter(operands.iter().map(|operand| operand.oid())))?;
-        let known = |oid: &u32| Some(PgType::from_oid(*oid).filter(|pg_type| pg_type.is_known())?.plain());
-        let takes = builtin.takes.iter().map(known).collect::<Option<_>>()?;
-        Some(Function { takes, gives: known(&builtin.gives)?, builtin })
+        let type_of = |oid: &u32| Some(PgType::from_oid(*oid).filter(|pg_type| pg_type.is_known())?.plain());
+        let takes = builtin.takes.iter().map(type_of).collect::<Option<_>>()?;
+        Some(Function { takes, gives: type_of(&builtin.gives)?, builtin })
     }
 
     /// Returns the cast between two types. Returns `None` if `context` allows no such cast, or if `Datum` holds one of
@@ -55,10 +55,10 @@ impl Function {
             return Ok(Datum::Null);
         }
         let value = |at: usize| values::value(&arguments[at], self.takes[at]);
-        let facts = || values::facts(env.settings, env.now_us);
+        let session_snapshot = || values::facts(env.settings, env.now_us);
         let result = match arguments.len() {
-            1 => self.builtin.call(&[value(0)?], facts),
-            _ => self.builtin.call(&[value(0)?, value(1)?], facts),
+            1 => self.builtin.call(&[value(0)?], session_snapshot),
+            _ => self.builtin.call(&[value(0)?, value(1)?], session_snapshot),
         };
         values::narrow_datum(result?, self.gives)
     }

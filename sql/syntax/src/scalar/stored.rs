@@ -12,12 +12,12 @@ use sqlparser::{
 pub fn stored(text: &str) -> Option<Expr> {
     let mut parser = Parser::new(&PostgreSqlDialect {}).try_with_sql(text).ok()?;
     let expr = parser.parse_expr().ok()?;
-    (parser.peek_token().token == Token::EOF && pg::aliases::ids(text).is_empty()).then(|| plain(&expr))
+    (parser.peek_token().token == Token::EOF && pg::aliases::ids(text).is_empty()).then(|| with_basic_operators(&expr))
 }
 
 /// Rewrites IN lists and NOT BETWEEN into operators that the compiler supports.
-fn plain(expr: &Expr) -> Expr {
-    let boxed = |expr: &Expr| Box::new(plain(expr));
+fn with_basic_operators(expr: &Expr) -> Expr {
+    let boxed = |expr: &Expr| Box::new(with_basic_operators(expr));
     let not = |expr: Expr| Expr::UnaryOp { op: UnaryOperator::Not, expr: Box::new(expr) };
     match expr {
         Expr::Nested(inner) => Expr::Nested(boxed(inner)),

@@ -36,7 +36,7 @@ pub(crate) struct CopyInsert {
     /// The number of characters before the condition in the statement.
     condition_at: usize,
     rows: RowStore,
-    /// The condition, if [`preview`] can compile it.
+    /// The condition, if [`compile_preview`] can compile it.
     preview: Option<Expression>,
     /// The number of received rows that are known to pass the condition.
     pub accepted_rows: u64,
@@ -46,7 +46,7 @@ pub(crate) struct CopyInsert {
 
 /// Compiles COPY's condition for testing rows as they arrive, so that `pg_stat_progress_copy` need not wait for the
 /// INSERT. Returns `None` if the condition needs a default, or if evaluating it twice could have an effect.
-fn preview(condition: &str, table: &Table, copied: &[usize]) -> Option<Expression> {
+fn compile_preview(condition: &str, table: &Table, copied: &[usize]) -> Option<Expression> {
     let compiled = Expression::check(condition, table).ok()?;
     let is_repeatable = !compiled.is_volatile() && !compiled.calls_users();
     let needs_default = compiled.columns().any(|at| !copied.contains(&at));
@@ -59,7 +59,7 @@ impl CopyInsert {
         let (columns, rows) =
             (columns_of(table, &copy.what.columns)?, RowStore::new(&session.transaction.cumulative.spill));
         let (condition, condition_at) = (copy.what.condition.clone(), copy.what.condition_at);
-        let preview = condition.as_deref().and_then(|condition| preview(condition, table, &columns));
+        let preview = condition.as_deref().and_then(|condition| compile_preview(condition, table, &columns));
         let (table, accepted_rows, excluded_rows) = (Arc::clone(table), 0, 0);
         let insert =
             CopyInsert { table, columns, condition, condition_at, rows, preview, accepted_rows, excluded_rows };
@@ -132,7 +132,7 @@ impl CopyInsert {
 
     /// Makes an error of the query `sql`, which ends with the condition, refer to the WHERE clause of COPY.
     fn in_condition(&self, error: SqlError, sql: &str) -> SqlError {
-        let before = sql.chars().count() - self.condition.as_ref().map_or(0, |own| own.chars().count());
+        let before = sql.chars().count() - self.condition.as_ref().map_or(0, |condition| condition.chars().count());
         let message = error.message.replace("allowed in WHERE", "allowed in COPY FROM WHERE conditions");
         match error.position.and_then(|at| at.checked_sub(before as u32)) {
             Some(at) => error.with_message(message).with_position(at + self.condition_at as u32),
@@ -141,7 +141,7 @@ impl CopyInsert {
     }
 
     fn analyze(&self, session: &Session) -> SqlResult<Arc<CachedQuery>> {
-        let (table, catalog, facts) = (&self.table, session.snapshot(), session.facts());
+        let (table, catalog, session_snapshot) = (&self.table, session.snapshot(), session.session_snapshot());
         let (schema, name, all) =
             (quoted(&table.schema), quoted(&table.name), Vec::from_iter(table.visible().map(|(at, _)| at)));
         let list = Vec::from_iter(self.columns.iter().map(|at| quoted(&table.columns[*at].name))).join(", ");
@@ -166,7 +166,7 @@ impl CopyInsert {
                 Arc::clone(&names),
                 &Vec::from_iter(columns.iter().map(base_type)),
                 false,
-                &facts,
+                &session_snapshot,
             )
             .map_err(|error| SqlError::located(error, sql))?;
             SqlResult::Ok(statement.check_privileges().map(|()| statement)?)
@@ -175,7 +175,8 @@ impl CopyInsert {
             let statement: Statement = analyze(sql, &all)?;
             let is_subquery = |expr: &Expr| matches!(expr.kind, ExprKind::SubLink(_)).then_some(expr.location);
             let condition = statement.query().filter.as_ref();
-            let Some(position) = condition.and_then(|own| own.find(0, &mut |expr, _| is_subquery(expr))) else {
+            let Some(position) = condition.and_then(|condition| condition.find(0, &mut |expr, _| is_subquery(expr)))
+            else {
                 return Ok(statement);
             };
             let error =

@@ -51,7 +51,7 @@ impl Session {
         }
         let open = self.open(false)?;
         let is_new = |pending: &Option<Arc<PendingDdl>>| {
-            pending.as_ref().is_some_and(|own| own.unpublished.contains(&table.storage_id))
+            pending.as_ref().is_some_and(|pending| pending.unpublished.contains(&table.storage_id))
         };
         let is_allowed =
             is_new(&open.pending) && !open.savepoints.last().is_some_and(|last| is_new(&last.schema.pending));

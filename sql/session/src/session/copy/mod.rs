@@ -84,8 +84,8 @@ pub(super) struct CopyIn {
     /// The rows that have been parsed but not stored yet.
     rows: Vec<Vec<Datum>>,
     /// The number of input bytes received since rows were last stored.
-    unstored: usize,
-    announced: bool,
+    unstored_bytes: usize,
+    is_announced: bool,
     count: u64,
     single: bool,
     /// The checks of foreign keys and deferrable constraints, which run when all rows have come.
@@ -108,7 +108,6 @@ enum Sink {
 }
 
 impl CopyOut {
-    /// How many rows were copied.
     pub(super) fn count(&self) -> u64 {
         self.count
     }
@@ -133,7 +132,7 @@ impl CopyOut {
                         return Ok(Some(Step::CopyOut(CopyFormat { columns, binary })));
                     }
                     Stage::Rows => {
-                        match session.advance(&mut self.query, &mut Some(ROWS_AT_ONCE as u64)).await? {
+                        match session.advance_portal(&mut self.query, &mut Some(ROWS_AT_ONCE as u64)).await? {
                             Some(Step::Rows(batch)) => {
                                 self.write(&batch)?;
                                 session.backend.progresses(batch.len(), 0);
@@ -162,7 +161,7 @@ impl CopyOut {
 impl CopyIn {
     /// Returns CopyInResponse on the first call, and `None` afterwards.
     pub(super) fn announce(&mut self) -> Option<Step> {
-        if std::mem::replace(&mut self.announced, true) {
+        if std::mem::replace(&mut self.is_announced, true) {
             return None;
         }
         Some(Step::CopyIn(CopyFormat { columns: self.input.width() as i16, binary: self.input.is_binary() }))
@@ -174,7 +173,7 @@ impl CopyIn {
         match &self.sink {
             Sink::Bulk(_) if self.drawn.is_empty() && !self.target.table.checks_new_rows() => 1,
             Sink::Bulk(_) | Sink::Buffer | Sink::Insert(_) | Sink::Refusal(_) => ROWS_AT_ONCE,
-            Sink::Undecided => staging::LEAST_ROWS,
+            Sink::Undecided => staging::MIN_ROWS,
         }
     }
 
@@ -198,7 +197,7 @@ impl CopyIn {
             Sink::Insert(insert) => session.backend.set_copied_rows(insert.accepted_rows, insert.excluded_rows),
             _ => session.backend.progresses(read, 0),
         }
-        match self.unstored > BYTES_AT_ONCE {
+        match self.unstored_bytes > BYTES_AT_ONCE {
             true => self.store_rows(session).await,
             false => Ok(()),
         }
@@ -206,7 +205,7 @@ impl CopyIn {
 
     /// Decides whether COPY FROM uses a bulk load or the transaction's write buffer. Called before any row is stored.
     async fn choose_sink(&mut self, session: &mut Session) -> SqlResult<()> {
-        let has_many = self.rows.len() >= staging::LEAST_ROWS || self.unstored > BYTES_AT_ONCE;
+        let has_many = self.rows.len() >= staging::MIN_ROWS || self.unstored_bytes > BYTES_AT_ONCE;
         self.sink = match session.begin_load(&self.target.table, has_many).await? {
             Some(writer) => {
                 self.target = writer.target().clone();
@@ -223,7 +222,7 @@ impl CopyIn {
             self.choose_sink(session).await?;
         }
         let mut rows = std::mem::take(&mut self.rows);
-        self.unstored = 0;
+        self.unstored_bytes = 0;
         if rows.is_empty() {
             return Ok(());
         }
@@ -260,7 +259,7 @@ impl CopyIn {
         }
         session.transaction.cumulative.counters.wrote(Counter::Inserted, &self.target.table, rows.len() as u64);
         if self.target.table.checks_new_rows() {
-            let (state, (reader, _)) = (session.links("COPY FROM STDIN")?, session.reader().await?);
+            let (state, (reader, _)) = (session.constraint_state("COPY FROM STDIN")?, session.reader().await?);
             let integrity = ConstraintEnforcer { reader: &reader, state: &state };
             rows.iter().try_for_each(|row| {
                 integrity.queue_row(&mut self.checks, &self.target.table, RowChange::Insert(row))
@@ -284,7 +283,7 @@ impl CopyIn {
         if self.checks.is_empty() {
             return Ok(());
         }
-        let (state, (reader, _)) = (session.links("COPY FROM STDIN")?, session.reader().await?);
+        let (state, (reader, _)) = (session.constraint_state("COPY FROM STDIN")?, session.reader().await?);
         session
             .guard()
             .run(ConstraintEnforcer { reader: &reader, state: &state }.enforce(&mut self.checks, &self.settings))
@@ -294,7 +293,7 @@ impl CopyIn {
 
 impl Session {
     /// Starts a COPY. `single` means that it is alone in its message and outside of a transaction block.
-    pub(super) fn copy<'a>(
+    pub(super) fn start_copy<'a>(
         &'a mut self,
         copy: &'a CopyStatement,
         single: bool,
@@ -343,7 +342,7 @@ impl Session {
         if copy.layout.kind == Kind::Binary {
             query.formats = vec![Format::Binary];
         }
-        let started = self.start(&mut query, false).await.map_err(placed)?;
+        let started = self.start_portal(&mut query, false).await.map_err(placed)?;
         query.progress = Progress::Running(Box::new(started));
         let fields = query.plan.fields.iter().flat_map(|fields| fields.iter());
         let columns = fields.map(|field| (field.name.clone(), field.column_type));
@@ -354,7 +353,7 @@ impl Session {
 
     /// Tries to take the table locks of a COPY. Returns `false` after a wait or a catalog change; the caller must then
     /// resolve the tables again.
-    async fn enter_tables(&mut self, tables: &[(u32, Mode)]) -> SqlResult<bool> {
+    async fn try_lock_copy_tables(&mut self, tables: &[(u32, Mode)]) -> SqlResult<bool> {
         let snapshot = self.snapshot();
         let planned = match &self.transaction.state {
             State::Open(open) => open.pending.as_ref().map_or(snapshot.version, |pending| pending.base_version),
@@ -367,8 +366,8 @@ impl Session {
             FenceOutcome::Yes => Ok(true),
             FenceOutcome::Blocked(table, mode) => {
                 self.snapshot_before_wait().await?;
-                let ask = self.settings.lock_request("COPY");
-                self.wait_for_table((table, mode), &ask).await.map(|_| false)
+                let lock_request = self.settings.lock_request("COPY");
+                self.wait_for_table(table, mode, &lock_request).await.map(|_| false)
             }
             FenceOutcome::Stale => {
                 self.rebase();
@@ -378,7 +377,7 @@ impl Session {
     }
 
     /// Resolves and locks the table of COPY FROM. Returns it with the catalog that it was resolved in.
-    async fn entered(
+    async fn resolve_and_lock_target(
         &mut self,
         named: &(Option<String>, String),
         columns: &[String],
@@ -398,7 +397,7 @@ impl Session {
                     SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("Use INSERT statements instead.")
                 );
             }
-            if self.enter_tables(&snapshot.reached_by_insert(table.id)).await? {
+            if self.try_lock_copy_tables(&snapshot.reached_by_insert(table.id)).await? {
                 return Ok((table, snapshot));
             }
         }
@@ -407,7 +406,7 @@ impl Session {
     async fn copy_from(&mut self, copy: &CopyStatement, single: bool) -> SqlResult<Source> {
         let Some(named) = &copy.what.table else { return Err(SqlError::internal("COPY FROM without a table")) };
         self.catalog.held().await?;
-        let (table, snapshot) = self.entered(named, &copy.what.columns).await?;
+        let (table, snapshot) = self.resolve_and_lock_target(named, &copy.what.columns).await?;
         self.txn().await?;
         self.admit_write("COPY FROM", table.is_temporary())?;
         let now_us = self.open(false)?.now_us;
@@ -423,9 +422,9 @@ impl Session {
                 Input::of_values(&table, copy, &settings)?,
                 Sink::Insert(Box::new(CopyInsert::new(self, &table, copy)?)),
             ),
-            false => (Input::new(target.clone(), copy, &settings, now_us)?, self.sink(&target, single).await?),
+            false => (Input::new(target.clone(), copy, &settings, now_us)?, self.initial_sink(&target, single).await?),
         };
-        input.names = NameParser::new(&table, &snapshot)?.map(|names| (names, self.facts()));
+        input.names = NameParser::new(&table, &snapshot)?.map(|names| (names, self.session_snapshot()));
         let sequence = |(at, stored): &(usize, Scalar)| {
             let id = table.columns[*at].sequence.unwrap_or(0);
             let sequence = snapshot.sequence(id).ok_or_else(|| SqlError::undefined_table(&id.to_string()))?;
@@ -442,8 +441,8 @@ impl Session {
             sink,
             drawn,
             rows: Vec::new(),
-            unstored: 0,
-            announced: false,
+            unstored_bytes: 0,
+            is_announced: false,
             count: 0,
             single,
             checks,
@@ -455,10 +454,10 @@ impl Session {
 
     /// Chooses how COPY FROM stores rows when it does not need the executor: by bulk load or through the write buffer.
     /// If that depends on the number of rows, the choice is postponed.
-    async fn sink(&mut self, target: &Target, single: bool) -> SqlResult<Sink> {
+    async fn initial_sink(&mut self, target: &Target, single: bool) -> SqlResult<Sink> {
         Ok(match self.begin_load(&target.table, false).await? {
             Some(writer) => Sink::Bulk(Box::new(writer)),
-            None if single && staging::suits(&target.table, self.settings.actor().replica) => Sink::Undecided,
+            None if single && staging::can_bulk_load(&target.table, self.settings.actor().replica) => Sink::Undecided,
             None => Sink::Buffer,
         })
     }
@@ -468,16 +467,16 @@ impl Session {
     pub fn copy_data(&mut self, data: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let Some(mut copy) = self.copy_in.take() else { return Err(no_copy()) };
-            copy.unstored += data.len();
+            copy.unstored_bytes += data.len();
             self.backend.progresses(0, data.len());
             copy.input.feed(data);
             let fed = copy.parse_rows(self).await;
-            self.copied(copy, fed)
+            self.end_copy_step(copy, fed)
         })
     }
 
     /// Handles the result of a COPY step: keeps the COPY running on success, and fails the transaction on an error.
-    fn copied(&mut self, copy: Box<CopyIn>, result: SqlResult<()>) -> SqlResult<()> {
+    fn end_copy_step(&mut self, copy: Box<CopyIn>, result: SqlResult<()>) -> SqlResult<()> {
         match result {
             Ok(()) => {
                 self.copy_in = Some(copy);
@@ -504,7 +503,7 @@ impl Session {
     async fn copy_buffer(&mut self, target: &Target, rows: &[Vec<Datum>], single: bool) -> SqlResult<()> {
         tracing::trace!(write_path = "copy");
         let txn = self.txn().await?;
-        let locking = self.locking("COPY FROM STDIN")?;
+        let locking = self.row_locking("COPY FROM STDIN")?;
         // Outside of a transaction block, check for duplicate keys without locking them. The commit follows at once and
         // detects conflicts.
         let conflict_check = if single { ConflictCheck::Read } else { ConflictCheck::Locked(&locking) };
@@ -518,7 +517,7 @@ impl Session {
             let Some(mut copy) = self.copy_in.take() else { return Err(no_copy()) };
             let done = copy.finish(self).await;
             let (count, single) = (copy.count, copy.single);
-            self.copied(copy, done)?;
+            self.end_copy_step(copy, done)?;
             self.copy_in = None;
             if single {
                 self.transaction.check_schema_current(&self.catalog)?;
@@ -533,7 +532,7 @@ impl Session {
     pub async fn copy_fail(&mut self, message: &str) -> SqlResult<()> {
         let Some(copy) = self.copy_in.take() else { return Err(no_copy()) };
         let error = SqlError::new(SqlState::QUERY_CANCELED, format!("COPY from stdin failed: {message}"));
-        self.copied(copy, Err(error))
+        self.end_copy_step(copy, Err(error))
     }
 }
 

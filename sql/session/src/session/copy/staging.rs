@@ -29,7 +29,7 @@ use table::write::{BulkWriter, ConflictCheck, Target, WriteOptions, recorder::Ch
 use crate::session::Session;
 
 /// The minimum number of rows for a bulk load into an existing table. For fewer, its catalog change does not pay off.
-pub(crate) const LEAST_ROWS: usize = 10_000;
+pub(crate) const MIN_ROWS: usize = 10_000;
 
 /// A bulk load into an existing empty table. The rows go into `successor`, a copy of the table under a new key prefix.
 /// Dropping this value deletes them, unless the transaction has switched the table to that copy.
@@ -50,7 +50,7 @@ impl Drop for StagedTable {
 
 /// Returns whether a table can be bulk-loaded. Its new rows must need no foreign key or deferrable constraint check,
 /// and none of its indexes may still be under construction. `is_replica` means that foreign keys are not checked.
-pub(crate) fn suits(table: &Table, is_replica: bool) -> bool {
+pub(crate) fn can_bulk_load(table: &Table, is_replica: bool) -> bool {
     (is_replica || table.foreign_keys.is_empty())
         && !table.has_deferrable_index()
         && !table.has_exclusion()
@@ -69,12 +69,14 @@ impl Session {
         let writer = |table: &Table| {
             BulkWriter::new(gateway.client().clone(), Target::new(Arc::clone(table)), xmin, &spill).recording_in(&txn)
         };
-        if let Some(pending) = self.open(false)?.pending.as_mut().filter(|own| own.unpublished.contains(&storage)) {
+        if let Some(pending) =
+            self.open(false)?.pending.as_mut().filter(|pending| pending.unpublished.contains(&storage))
+        {
             Arc::make_mut(pending).fill(storage);
             gateway.note_garbage(garbage::Garbage::Storage(storage)).await?;
             return Ok(Some(writer(table)));
         }
-        let staged = if may_stage && suits(table, self.settings.actor().replica) {
+        let staged = if may_stage && can_bulk_load(table, self.settings.actor().replica) {
             stage(&self.gateway, table).await?
         } else {
             None
@@ -88,13 +90,13 @@ impl Session {
     pub(crate) async fn end_load(&mut self, mut writer: BulkWriter) -> SqlResult<()> {
         writer.finish().await?;
         match self.open(false)?.staged.take() {
-            Some(staged) => self.adopt(staged).await,
+            Some(staged) => self.adopt_staged_table(staged).await,
             None => Ok(()),
         }
     }
 
     /// Makes the bulk-loaded rows part of the open transaction.
-    async fn adopt(&mut self, mut staged: StagedTable) -> SqlResult<()> {
+    async fn adopt_staged_table(&mut self, mut staged: StagedTable) -> SqlResult<()> {
         let (gateway, table) = (Arc::clone(&self.gateway), Arc::clone(&staged.table));
         // Check that the table is still empty both before and after locking it. The first check avoids a needless lock.
         if is_blank(&gateway, &table).await? && self.lock_at_once(&table).await? {
@@ -104,7 +106,7 @@ impl Session {
                 let mut pending = PendingDdl::new(&catalog);
                 pending.replace_storage(table.storage_id, Arc::clone(&staged.successor));
                 pending.fill(staged.successor.storage_id);
-                let txn = self.begun().await?;
+                let txn = self.locking_txn().await?;
                 if let Some(recorder) = ChangeRecorder::of(&txn) {
                     // The noted rows have the successor's storage id, which a decoder ignores until it knows the table.
                     let tables = vec![Arc::clone(&staged.successor)];
@@ -139,8 +141,8 @@ impl Session {
     }
 
     async fn lock_at_once(&mut self, table: &Table) -> SqlResult<bool> {
-        let ask = TableLockRequest { wait: false, ..self.settings.lock_request("the end of a bulk load") };
-        match self.lock_id((table.id, &table.name), Mode::AccessExclusive, &ask).await {
+        let lock_request = TableLockRequest { wait: false, ..self.settings.lock_request("the end of a bulk load") };
+        match self.lock_table_by_id(table.id, &table.name, Mode::AccessExclusive, &lock_request).await {
             Err(error) if error.sqlstate == SqlState::LOCK_NOT_AVAILABLE => Ok(false),
             locked => locked.map(|()| true),
         }

@@ -29,7 +29,7 @@ fn invalid_state(cursor: &str, problem: impl std::fmt::Display) -> SqlError {
 }
 
 /// Returns the error 24000 for a cursor that does not read `table` in a way that identifies its rows.
-fn not_scanned(table: &Table, (cursor, query): (&str, &Statement)) -> SqlError {
+fn not_scanned(table: &Table, cursor: &str, query: &Statement) -> SqlError {
     let name = &table.name;
     match query.query().row_marks.is_empty() {
         true => invalid_state(cursor, format!("is not a simply updatable scan of table \"{name}\"")),
@@ -39,7 +39,7 @@ fn not_scanned(table: &Table, (cursor, query): (&str, &Statement)) -> SqlError {
 
 /// Returns the position among the cursor's tables of the one whose scan includes `target`. Fails with 24000 unless
 /// there is exactly one.
-fn place_of(target: &Table, (cursor, query): (&str, &Statement), catalog: &CatalogSnapshot) -> SqlResult<usize> {
+fn place_of(target: &Table, cursor: &str, query: &Statement, catalog: &CatalogSnapshot) -> SqlResult<usize> {
     let includes = |scanned: &CursorTable| match id_of(scanned.oid) {
         Some(id) if !scanned.only => catalog.descendants(id).iter().any(|member| member.id == target.id),
         id => id == Some(target.id),
@@ -51,7 +51,7 @@ fn place_of(target: &Table, (cursor, query): (&str, &Statement), catalog: &Catal
         [] if query.has_cursor_subquery() => {
             Err(SqlError::unsupported("WHERE CURRENT OF a cursor over a view or a subquery"))
         }
-        [] => Err(not_scanned(target, (cursor, query))),
+        [] => Err(not_scanned(target, cursor, query)),
         _ => Err(invalid_state(cursor, format!("has multiple FOR UPDATE/SHARE references to table \"{name}\""))),
     }
 }
@@ -67,7 +67,7 @@ fn may_order_by_index(table: &Table, query: &Statement) -> bool {
 
 /// Fails with 24000 unless the cursor's plan scans each of `members`, the tables that the statement changes. A cursor
 /// that locks no rows must not sort them either. It may if it has an index for that, which PostgreSQL's plan may use.
-fn check_plan(members: &[&Table], (cursor, query): (&str, &Statement), plan: &Plan) -> SqlResult<()> {
+fn check_plan(members: &[&Table], cursor: &str, query: &Statement, plan: &Plan) -> SqlResult<()> {
     let scans = plan.nodes().into_iter().filter_map(|node| match &*node.kind {
         NodeKind::Scan(scan) => Some(scan.table.id),
         _ => None,
@@ -75,7 +75,7 @@ fn check_plan(members: &[&Table], (cursor, query): (&str, &Statement), plan: &Pl
     let (scanned, sorts) = (BTreeSet::from_iter(scans), query.query().row_marks.is_empty() && plan.root.has_sort());
     for member in members.iter().filter(|member| member.family.partitioned_by.is_none()) {
         if !scanned.contains(&member.id) || (sorts && !may_order_by_index(member, query)) {
-            return Err(not_scanned(member, (cursor, query)));
+            return Err(not_scanned(member, cursor, query));
         }
     }
     Ok(())
@@ -95,7 +95,8 @@ fn table_of(oid: u32, catalog: &CatalogSnapshot) -> SqlResult<&Table> {
 /// Returns the table and the storage key that a cursor's current row had at the cursor's snapshot. `place` is the
 /// position of the scanned table among those of the cursor.
 fn row_address<'c>(
-    (cursor, source): (&str, &QueryRows),
+    cursor: &str,
+    source: &QueryRows,
     place: usize,
     catalog: &'c CatalogSnapshot,
 ) -> SqlResult<(&'c Table, Vec<u8>)> {
@@ -116,8 +117,10 @@ fn row_address<'c>(
 /// transaction has deleted the row. Fails with 40001 if the statement of `txn` cannot see the row under its new key.
 async fn follow_row(
     txn: &Txn,
-    (key, since): (Bytes, Timestamp),
-    (locking, mode): (&RowLocking, RowLockMode),
+    key: Bytes,
+    since: Timestamp,
+    locking: &RowLocking,
+    mode: RowLockMode,
 ) -> SqlResult<Vec<u8>> {
     let old = LockedRow { fate: RowStatus::Moved { key: key.clone(), at: since }, ..LockedRow::default() };
     let (new_key, row) = txn.follow_row(key.clone(), old, &locking.request(mode, OnLocked::Wait)).await?;
@@ -139,9 +142,9 @@ impl SessionHost<'_> {
         };
         let (name, catalog) = (name.as_str(), self.function_catalog());
         let mut session = self.session.borrow_mut();
-        let locking = session.locking(self.scope.query.map_or("", |query| &**query.text()))?;
+        let locking = session.row_locking(self.scope.query.map_or("", |query| &**query.text()))?;
         let portal = session.portals.get_mut(name).ok_or_else(|| super::no_cursor(name))?;
-        if portal.hold == HoldState::Done {
+        if portal.hold == HoldState::Held {
             return Err(invalid_state(name, "is held from a previous transaction"));
         }
         let is_cursor = portal.cursor.is_some();
@@ -149,12 +152,14 @@ impl SessionHost<'_> {
         let source = source.ok_or_else(|| SqlError::unsupported("WHERE CURRENT OF a portal of the protocol"))?;
         let scan = source.scan.as_deref().filter(|_| source.query.write_kind.is_none());
         let (plan, reader) = scan.ok_or_else(|| invalid_state(name, "is not a SELECT query"))?;
-        let (target, cursor) = (table_of(*target, &catalog)?, (name, source.query.statement()));
-        let place = place_of(target, cursor, &catalog)?;
-        check_plan(&if *only { vec![target] } else { catalog.visible_descendants(target.id) }, cursor, plan)?;
-        let (member, key) = row_address((name, &*source), place, &catalog)?;
+        let (target, statement) = (table_of(*target, &catalog)?, source.query.statement());
+        let place = place_of(target, name, statement, &catalog)?;
+        check_plan(&if *only { vec![target] } else { catalog.visible_descendants(target.id) }, name, statement, plan)?;
+        let (member, key) = row_address(name, &*source, place, &catalog)?;
         let mut key = source.rows.current_key.clone().unwrap_or(key);
-        let Some(txn) = self.scope.reader.map(|own| own.txn(member.storage_id)) else { return Ok(Value::Bytea(key)) };
+        let Some(txn) = self.scope.reader.map(|statement_reader| statement_reader.txn(member.storage_id)) else {
+            return Ok(Value::Bytea(key));
+        };
         let (of_cursor, has_key) = (reader.txn(member.storage_id), member.row_id().is_none());
         // A transaction cannot follow a row that it has moved to another key, nor tell that from deleting the row.
         if has_key && (txn.own(&key) == Some(None) || (of_cursor.has_displaced(&key) && txn.own(&key).is_some())) {
@@ -172,7 +177,7 @@ impl SessionHost<'_> {
             || reader.is_unpublished(member.storage_id);
         if let Some(since) = of_cursor.read_ts_taken().filter(|_| has_key && !is_protected) {
             let mode = if deletes { RowLockMode::Update } else { RowLockMode::NoKeyUpdate };
-            key = self.guard.block_on(Box::pin(follow_row(txn, (Bytes::from(key), since), (&locking, mode))))??;
+            key = self.guard.block_on(Box::pin(follow_row(txn, Bytes::from(key), since, &locking, mode)))??;
             source.rows.current_key = Some(key.clone());
         }
         source.rows.is_deleted |= deletes;

@@ -42,9 +42,10 @@ pub(super) fn no_cursor(name: &str) -> SqlError {
 
 impl Session {
     /// Runs DECLARE. If `single` (outside of a transaction block), fails with 25P01 unless the cursor is WITH HOLD.
-    pub(super) fn declare(
+    pub(super) fn declare_cursor(
         &mut self,
-        (declare, text): (&DeclareStatement, &str),
+        declare: &DeclareStatement,
+        text: &str,
         types: Vec<PgType>,
         params: Vec<Datum>,
         single: bool,
@@ -67,12 +68,12 @@ impl Session {
         let named = Some(PreparedSource::new(&shown, true, &self.gateway));
         let mut portal = Portal {
             cursor: Some(CursorOptions { scroll: cursor.scroll, is_binary: cursor.binary, is_pinned: false }),
-            hold: if cursor.hold { HoldState::Wanted } else { HoldState::No },
+            hold: if cursor.hold { HoldState::Declared } else { HoldState::No },
             is_paged: true,
             savepoints: self.transaction.savepoint_count(),
             ..Portal::new(Arc::new(PreparedStatement { named, ..prepared }), params)
         };
-        portal.progress = Progress::Running(Box::new(thread::block_on(self.start(&mut portal, false))??));
+        portal.progress = Progress::Running(Box::new(thread::block_on(self.start_portal(&mut portal, false))??));
         self.portals.insert(cursor.name.clone(), portal);
         if single {
             thread::block_on(self.hold_cursors())??;
@@ -92,10 +93,11 @@ impl Session {
         self.portals.check_new_name(&name)?;
         running.fix_snapshot(self)?;
         let query = Arc::clone(&running.query);
-        let plan = match cached_plan.take().filter(|plan| plan.queries().iter().all(|own| Arc::ptr_eq(own, &query))) {
-            Some(plan) => plan,
-            None => Arc::new(StatementPlan::query(QueryStatement::of_cursor(Arc::clone(&query)), query.catalog())?),
-        };
+        let plan =
+            match cached_plan.take().filter(|plan| plan.queries().iter().all(|planned| Arc::ptr_eq(planned, &query))) {
+                Some(plan) => plan,
+                None => Arc::new(StatementPlan::query(QueryStatement::of_cursor(Arc::clone(&query)), query.catalog())?),
+            };
         cached_plan.set(Some(Arc::clone(&plan)));
         let named = Some(PreparedSource::new(query.text(), true, &self.gateway));
         let prepared = Arc::new(PreparedStatement { named, ..PreparedStatement::new(query.text().to_string(), plan) });
@@ -118,7 +120,7 @@ impl Session {
     }
 
     /// Returns the result columns of a FETCH, EXECUTE or SHOW; `None` for any other statement.
-    pub(super) fn named_fields(&self, command: &Command) -> Option<Arc<[Field]>> {
+    pub(super) fn result_fields(&self, command: &Command) -> Option<Arc<[Field]>> {
         match command {
             Command::Fetch(fetch) if !fetch.moves => self.portals.get(&fetch.name)?.plan.fields.clone(),
             Command::Execute(execute) => self.statements.get(&execute.name)?.plan.fields.clone(),
@@ -139,7 +141,7 @@ impl Session {
         let (name, mut portal) = self.portals.remove_entry(name).ok_or_else(|| no_cursor(name))?;
         if matches!(portal.progress, Progress::New) {
             portal.is_paged = true;
-            portal.progress = Progress::Running(Box::new(thread::block_on(self.start(&mut portal, false))??));
+            portal.progress = Progress::Running(Box::new(thread::block_on(self.start_portal(&mut portal, false))??));
         }
         let result = portal.check_runnable(&name).and_then(|()| work(self, &mut portal));
         if result.is_err() {
@@ -177,7 +179,7 @@ impl Session {
 
     /// Fetches the next rows of an extended-protocol portal that does not run in the executor, such as a key lookup.
     fn read_other_portal(&mut self, portal: &mut Portal, left: &mut i64) -> SqlResult<Option<RowBatch>> {
-        let step = thread::block_on(self.advance(portal, &mut Some(left.unsigned_abs())))??;
+        let step = thread::block_on(self.advance_portal(portal, &mut Some(left.unsigned_abs())))??;
         let batch = if let Some(Step::Rows(batch)) = step { Some(batch) } else { None };
         *left = batch.as_ref().map_or(0, |batch| *left - batch.len() as i64);
         Ok(batch)
@@ -266,8 +268,9 @@ impl Session {
     /// Before a commit, stores the remaining rows of each WITH HOLD cursor, and closes the other portals. An error
     /// rolls the transaction back.
     pub(super) async fn hold_cursors(&mut self) -> SqlResult<()> {
-        if self.transaction.check().is_ok() && self.portals.iter().any(|(_, portal)| portal.hold == HoldState::Wanted) {
-            let is_wanted = |portal: &Portal| portal.hold == HoldState::Wanted;
+        if self.transaction.check().is_ok() && self.portals.iter().any(|(_, portal)| portal.hold == HoldState::Declared)
+        {
+            let is_wanted = |portal: &Portal| portal.hold == HoldState::Declared;
             if let Err(error) = Box::pin(self.materialize_where(is_wanted, QueryRows::materialize_for_hold)).await {
                 self.portals.close_unheld();
                 self.rollback();

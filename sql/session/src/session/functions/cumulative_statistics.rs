@@ -137,7 +137,7 @@ const COUNTERS: [(&str, Counter); 25] = [
 const SERVER_KINDS: [&str; 5] = ["archiver", "bgwriter", "checkpointer", "slru", "wal"];
 
 fn counter_named(name: &str) -> Option<Counter> {
-    COUNTERS.iter().find(|(known, _)| *known == name).map(|(_, counter)| *counter)
+    COUNTERS.iter().find(|(counter_name, _)| *counter_name == name).map(|(_, counter)| *counter)
 }
 
 /// Returns the oid of the view that `pg_stat_reset_shared(target)` resets. Fails with 22023 for an unknown target.
@@ -151,7 +151,7 @@ fn shared_view(target: &str) -> SqlResult<u32> {
 }
 
 /// Returns a count as its function does. A missing count is 0, except that it is NULL for a function.
-fn shown(counter: Counter, count: Option<u64>) -> Datum {
+fn counter_datum(counter: Counter, count: Option<u64>) -> Datum {
     match (counter, count) {
         (Counter::Calls | Counter::CallMicros | Counter::OwnCallMicros, None) => Datum::Null,
         (Counter::CallMicros | Counter::OwnCallMicros, Some(micros)) => Datum::Float8(micros as f64 / 1000.0),
@@ -163,9 +163,9 @@ fn shown(counter: Counter, count: Option<u64>) -> Datum {
 }
 
 /// Returns whether `oid` is that of a table, an index, a function or a database.
-fn exists(catalog: &CatalogSnapshot, oid: u32) -> bool {
+fn object_exists(catalog: &CatalogSnapshot, oid: u32) -> bool {
     match (catalog.table_with(oid), pg::oids::object_of(oid)) {
-        (Some(table), _) => oids::of(table.id) == oid || oids::indexes(table).any(|(own, _)| own == oid),
+        (Some(table), _) => oids::of(table.id) == oid || oids::indexes(table).any(|(index_oid, _)| index_oid == oid),
         (None, Some(id)) if catalog.object(id).is_some() => true,
         _ => catalog.databases().any(|database| oids::database(database.id) == oid),
     }
@@ -184,18 +184,18 @@ pub(super) struct StatisticsFunctions<'a> {
 
 impl StatisticsFunctions<'_> {
     /// Returns the transaction's statistics, having discarded what was read under another `stats_fetch_consistency`.
-    fn cumulative(&mut self) -> &mut CumulativeStatistics {
-        let (own, now) = (&mut *self.cumulative, self.consistency);
-        if own.consistency != now {
-            now.clone_into(&mut own.consistency);
-            own.clear_snapshot();
+    fn consistent_statistics(&mut self) -> &mut CumulativeStatistics {
+        let (statistics, consistency) = (&mut *self.cumulative, self.consistency);
+        if statistics.consistency != consistency {
+            consistency.clone_into(&mut statistics.consistency);
+            statistics.clear_snapshot();
         }
-        own
+        statistics
     }
 
     async fn statistics_snapshot(&mut self) -> SqlResult<Arc<StatisticsSnapshot>> {
-        if let Some(known) = &self.cumulative().snapshot {
-            return Ok(Arc::clone(known));
+        if let Some(snapshot) = &self.consistent_statistics().snapshot {
+            return Ok(Arc::clone(snapshot));
         }
         let (client, mut sessions) = (self.gateway.client().clone(), BTreeMap::new());
         for session in client.gateways().await?.iter().flat_map(|(_, gateway)| &gateway.sessions) {
@@ -203,12 +203,12 @@ impl StatisticsFunctions<'_> {
         }
         let (totals, summaries) = (Totals::fetch(&client).await?, statistics::summaries(&client).await?);
         let snapshot = StatisticsSnapshot { totals, summaries, sessions, taken_us: self.gateway.now_us() };
-        Ok(Arc::clone(self.cumulative().snapshot.insert(Arc::new(snapshot))))
+        Ok(Arc::clone(self.consistent_statistics().snapshot.insert(Arc::new(snapshot))))
     }
 
     /// Returns whether the object `oid` has statistics. One that the open transaction has dropped still has them.
     fn has_statistics(&self, oid: u32) -> bool {
-        exists(&self.catalog, oid) || exists(&self.leased.of(self.database), oid)
+        object_exists(&self.catalog, oid) || object_exists(&self.leased.of(self.database), oid)
     }
 
     /// Evaluates the function `pg_stat_get_<what>`. Returns NULL for a statistic that is not tracked.
@@ -220,52 +220,56 @@ impl StatisticsFunctions<'_> {
             }
             [Datum::Oid(oid)] => *oid,
             [] if what == "snapshot_timestamp" => {
-                let own = self.cumulative();
-                let snapshot = own.snapshot.as_ref().filter(|_| own.consistency == "snapshot");
-                return Ok(snapshot.map_or(Datum::Null, |known| Datum::TimestampTz(known.taken_us.cast_signed())));
+                let statistics = self.consistent_statistics();
+                let snapshot = statistics.snapshot.as_ref().filter(|_| statistics.consistency == "snapshot");
+                return Ok(snapshot.map_or(Datum::Null, |cached| Datum::TimestampTz(cached.taken_us.cast_signed())));
             }
             _ => return Ok(Datum::Null),
         };
         if let Some(counter) = what.strip_prefix("xact_").and_then(counter_named) {
             let count = self.cumulative.counters.get(counter, oid);
-            return Ok(shown(counter, count.filter(|_| exists(&self.catalog, oid))));
+            return Ok(counter_datum(counter, count.filter(|_| object_exists(&self.catalog, oid))));
         }
         let key = (oid, what.to_owned());
-        if let Some(known) = self.cumulative().values.get(&key) {
-            return Ok(known.clone());
+        if let Some(cached) = self.consistent_statistics().values.get(&key) {
+            return Ok(cached.clone());
         }
         let snapshot = self.statistics_snapshot().await?;
-        let (value, own) = (self.read_statistic(&snapshot, what, oid), self.cumulative());
-        if own.consistency == "cache" && own.values.len() < MAX_CACHED_VALUES {
-            own.values.insert(key, value.clone());
+        let (value, statistics) = (self.read_statistic(&snapshot, what, oid), self.consistent_statistics());
+        if statistics.consistency == "cache" && statistics.values.len() < MAX_CACHED_VALUES {
+            statistics.values.insert(key, value.clone());
         }
         Ok(value)
     }
 
-    fn read_statistic(&self, known: &StatisticsSnapshot, what: &str, oid: u32) -> Datum {
+    fn read_statistic(&self, snapshot: &StatisticsSnapshot, what: &str, oid: u32) -> Datum {
         if let Some(counter) = counter_named(what) {
             let is_counting = || self.cumulative.counters.get(counter, oid).map(|_| 0);
-            let count = known.totals.get(counter, oid).or_else(is_counting);
-            return shown(counter, count.filter(|_| self.has_statistics(oid)));
+            let count = snapshot.totals.get(counter, oid).or_else(is_counting);
+            return counter_datum(counter, count.filter(|_| self.has_statistics(oid)));
         }
         let catalog = &self.catalog;
         let table = pg::oids::id_of(oid).and_then(|id| catalog.by_id(id));
-        let summary = table.and_then(|table| known.summaries.get(&table.storage_id));
+        let summary = table.and_then(|table| snapshot.summaries.get(&table.storage_id));
         let time = |micros: Option<u64>| micros.map_or(Datum::Null, |micros| Datum::TimestampTz(micros.cast_signed()));
         let analysed = |automatic: bool| {
-            time(summary.filter(|own| own.automatic == automatic && own.analysed_us > 0).map(|own| own.analysed_us))
+            time(
+                summary
+                    .filter(|summary| summary.automatic == automatic && summary.analysed_us > 0)
+                    .map(|summary| summary.analysed_us),
+            )
         };
         match what {
             "live_tuples" => {
-                let counted = table.and_then(|table| known.totals.get(Counter::LiveRows, table.contents_id()));
-                shown(Counter::LiveRows, summary.map(|own| own.rows).or(counted))
+                let counted = table.and_then(|table| snapshot.totals.get(Counter::LiveRows, table.contents_id()));
+                counter_datum(Counter::LiveRows, summary.map(|summary| summary.rows).or(counted))
             }
             "last_analyze_time" => analysed(false),
             "last_autoanalyze_time" => analysed(true),
-            "db_stat_reset_time" => time(known.totals.get(Counter::ResetTime, oid)),
+            "db_stat_reset_time" => time(snapshot.totals.get(Counter::ResetTime, oid)),
             // Conflicts with recovery occur only on a standby server.
             "db_conflict_all" => Datum::Int8(0),
-            "db_numbackends" => Datum::Int4(known.sessions.get(&oid).copied().unwrap_or(0)),
+            "db_numbackends" => Datum::Int4(snapshot.sessions.get(&oid).copied().unwrap_or(0)),
             _ => Datum::Null,
         }
     }
@@ -283,8 +287,10 @@ impl StatisticsFunctions<'_> {
             "relation" => is_here && pg::oids::table_of(object).is_some() && self.has_statistics(object),
             "function" => is_here && !self.statistic("function_calls", &[Datum::Oid(object)]).await?.is_null(),
             "replslot" => false,
-            "subscription" => self.leased.current().subscriptions().any(|(own, _)| oids::view(own.id) == object),
-            known if SERVER_KINDS.contains(&known) => true,
+            "subscription" => {
+                self.leased.current().subscriptions().any(|(subscription, _)| oids::view(subscription.id) == object)
+            }
+            server_kind if SERVER_KINDS.contains(&server_kind) => true,
             _ => {
                 let message = format!("invalid statistics kind: \"{}\"", kind.as_str());
                 return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
@@ -299,17 +305,17 @@ impl StatisticsFunctions<'_> {
         if !self.catalog.is_superuser() {
             return Err(denied(format!("permission denied for function {name}")));
         }
-        let own = CountersRequest { database_id: self.database, ..CountersRequest::default() };
+        let of_database = CountersRequest { database_id: self.database, ..CountersRequest::default() };
         let request = match Vec::from_iter(arguments.iter().filter_map(Datum::as_i64))[..] {
             [role, database, query_id] => {
                 let (role_oid, database_oid) = (role as u32, database as u32);
                 Body::Statements(StatementsRequest { role_oid, database_oid, query_id, reset: true })
             }
-            [oid] => Body::Counters(CountersRequest { reset_oid: oid as u32, ..own }),
+            [oid] => Body::Counters(CountersRequest { reset_oid: oid as u32, ..of_database }),
             _ if let [Datum::Text(target)] = arguments => {
-                Body::Counters(CountersRequest { reset_oid: shared_view(target.as_str())?, ..own })
+                Body::Counters(CountersRequest { reset_oid: shared_view(target.as_str())?, ..of_database })
             }
-            _ => Body::Counters(CountersRequest { reset: true, ..own }),
+            _ => Body::Counters(CountersRequest { reset: true, ..of_database }),
         };
         let client = self.gateway.client().clone();
         Ok(client.ask_gateways(request).await.map(drop)?)

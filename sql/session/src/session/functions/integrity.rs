@@ -37,7 +37,7 @@ fn table_of(catalog: &CatalogSnapshot, oid: u32) -> SqlResult<&Table> {
     if let Some(table) = pg::oids::id_of(oid).and_then(|id| catalog.by_id(id)) {
         return Ok(table);
     }
-    let index = catalog.tables().flat_map(|table| oids::indexes(table)).find(|(known, _)| *known == oid);
+    let index = catalog.tables().flat_map(|table| oids::indexes(table)).find(|(index_oid, _)| *index_oid == oid);
     Err(match index.map(|(_, name)| name.clone()).or_else(|| Some(catalog.securable(oid)?.name)) {
         Some(name) => {
             SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a stored table or materialized view"))
@@ -75,7 +75,7 @@ impl Session {
             let table = table_of(&catalog, oid)?;
             authorize(&catalog, table)?;
             let tables = tables_read(&catalog, table.id);
-            self.lock_for(FUNCTION, |_| tables.iter().map(|id| (*id, Mode::AccessShare)).collect()).await?;
+            self.lock_tables_for(FUNCTION, |_| tables.iter().map(|id| (*id, Mode::AccessShare)).collect()).await?;
             let (reader, _) = self.newest_reader(&tables).await?;
             // ACCESS SHARE does not block every schema change. So start over if a table's definition has changed while
             // the locks and the snapshot were taken.

@@ -131,17 +131,17 @@ impl Session {
                 let length =
                     u64::try_from(length).map_err(|_| invalid("requested length cannot be negative".into()))?;
                 let objects = self.large_objects().await?;
-                let metadata = self.permitted(&objects, oid, acl::SELECT).await?;
+                let metadata = self.permitted_metadata(&objects, oid, acl::SELECT).await?;
                 let data =
-                    read_large_object(&self.guard(), &objects, (oid, &metadata), position(number(1), "seek")?, length)
+                    read_large_object(&self.guard(), &objects, oid, &metadata, position(number(1), "seek")?, length)
                         .await?;
                 Ok(Datum::Bytea(data.into()))
             }
             "lo_put" => {
                 self.admit_write("lo_put()", false)?;
                 let objects = self.lock_large_object(oid).await?;
-                let metadata = self.permitted(&objects, oid, acl::SELECT | acl::UPDATE).await?;
-                write(&objects, (oid, metadata), position(number(1), "seek")?, data).await.map(|()| Datum::text(""))
+                let metadata = self.permitted_metadata(&objects, oid, acl::SELECT | acl::UPDATE).await?;
+                write(&objects, oid, metadata, position(number(1), "seek")?, data).await.map(|()| Datum::text(""))
             }
             "lo_open" => self.open_large_object(oid, number(1)).await,
             "lo_close" => {
@@ -153,10 +153,10 @@ impl Session {
             "lo_tell" | "lo_tell64" => {
                 position_result(name, first, self.open(false)?.large_objects.get(first)?.position)
             }
-            "loread" | "lo_lseek" | "lo_lseek64" => self.read_or_seek(name, first, (number(1), number(2))).await,
+            "loread" | "lo_lseek" | "lo_lseek64" => self.read_or_seek(name, first, number(1), number(2)).await,
             "lowrite" => self.write_descriptor(first, data).await,
             "lo_truncate" | "lo_truncate64" => {
-                let (objects, open, metadata) = self.writable("lo_truncate()", first).await?;
+                let (objects, open, metadata) = self.lock_writable_descriptor("lo_truncate()", first).await?;
                 objects.truncate(open.oid, metadata, position(number(1), "truncation")?).await.map(|()| Datum::Int4(0))
             }
             _ => Err(SqlError::unsupported(format!("the function {name}, which uses the server's files,"))
@@ -174,7 +174,7 @@ impl Session {
     async fn lock_large_object(&mut self, oid: u32) -> SqlResult<LargeObjects> {
         let keys = [large_object::metadata_key(self.backend.database.id, oid)];
         let lock = self.settings.lock_request("a large object").row_lock(kv::RowLockMode::Update);
-        let (begun, guard) = (self.begun().await?, self.guard());
+        let (begun, guard) = (self.locking_txn().await?, self.guard());
         let locked = guard.run(async { Ok(begun.lock_rows(&keys, &lock).await?) }).await?;
         let txn = self.txn().await?;
         if self.open(false)?.isolation.keeps_snapshot() {
@@ -187,7 +187,12 @@ impl Session {
     }
 
     /// Returns an object's metadata. Fails with 42704 if it does not exist, and with 42501 without the privileges.
-    async fn permitted(&mut self, objects: &LargeObjects, oid: u32, privileges: Privileges) -> SqlResult<Metadata> {
+    async fn permitted_metadata(
+        &mut self,
+        objects: &LargeObjects,
+        oid: u32,
+        privileges: Privileges,
+    ) -> SqlResult<Metadata> {
         let metadata = objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
         let is_allowed = self.settings.is_on("lo_compat_privileges") || metadata.allows(&self.snapshot(), privileges);
         is_allowed.then_some(metadata).ok_or_else(|| denied(format!("permission denied for large object {oid}")))
@@ -203,15 +208,20 @@ impl Session {
         }
     }
 
-    /// Creates an object with this data under the oid `wanted`, or under an unused one if that is 0.
-    async fn create_large_object(&mut self, command: &'static str, wanted: u32, data: &[u8]) -> SqlResult<Datum> {
+    /// Creates an object with this data under the oid `requested_oid`, or under an unused one if that is 0.
+    async fn create_large_object(
+        &mut self,
+        command: &'static str,
+        requested_oid: u32,
+        data: &[u8],
+    ) -> SqlResult<Datum> {
         self.admit_write(command, false)?;
         let gateway = Arc::clone(&self.gateway);
         gateway.check_cluster_version(&[Feature::ExtendedObjects]).await?;
-        let id = if wanted == 0 { gateway.config().pd.alloc_ids(1).await? % OID_COUNT } else { 0 };
-        let mut oid = wanted;
-        for attempt in 0..if wanted == 0 { OID_ATTEMPTS } else { 1 } {
-            if wanted == 0 {
+        let id = if requested_oid == 0 { gateway.config().pd.alloc_ids(1).await? % OID_COUNT } else { 0 };
+        let mut oid = requested_oid;
+        for attempt in 0..if requested_oid == 0 { OID_ATTEMPTS } else { 1 } {
+            if requested_oid == 0 {
                 oid = (FIRST_OID + (id + (1 << attempt)) % OID_COUNT) as u32;
                 // Locking an existing object would make its writers wait for this transaction.
                 if self.large_objects().await?.metadata(oid).await?.is_some() {
@@ -221,7 +231,7 @@ impl Session {
             let objects = self.lock_large_object(oid).await?;
             if objects.metadata(oid).await?.is_none() {
                 let metadata = Metadata { owner: self.snapshot().user(), acl: None, length: 0 };
-                return write(&objects, (oid, metadata), 0, data).await.map(|()| Datum::Oid(oid));
+                return write(&objects, oid, metadata, 0, data).await.map(|()| Datum::Oid(oid));
             }
         }
         const INDEX: &str = "pg_largeobject_metadata_oid_index";
@@ -252,20 +262,20 @@ impl Session {
             return Err(invalid(format!("invalid flags for opening a large object: {flags}")));
         }
         let objects = LargeObjects::new(self.txn().await?.as_statement(), self.backend.database.id);
-        self.permitted(&objects, oid, if writes { acl::SELECT | acl::UPDATE } else { acl::SELECT }).await?;
+        self.permitted_metadata(&objects, oid, if writes { acl::SELECT | acl::UPDATE } else { acl::SELECT }).await?;
         let open = self.open(false)?;
         let (snapshot, savepoints) = ((!writes).then_some(objects), open.savepoints.len());
         open.large_objects.add(Descriptor { oid, position: 0, snapshot, savepoints }).map(Datum::Int4)
     }
 
     /// Implements `loread(number, amount)` and `lo_lseek(number, amount, whence)`.
-    async fn read_or_seek(&mut self, name: &str, number: i64, (amount, whence): (i64, i64)) -> SqlResult<Datum> {
+    async fn read_or_seek(&mut self, name: &str, number: i64, amount: i64, whence: i64) -> SqlResult<Datum> {
         let open = self.open(false)?.large_objects.get(number)?.clone();
         let objects = if let Some(snapshot) = open.snapshot { snapshot } else { self.large_objects().await? };
         let metadata = objects.metadata(open.oid).await?.unwrap_or_default();
         let (next, result) = if name == "loread" {
             let most = u64::try_from(amount).unwrap_or(0);
-            let data = read_large_object(&self.guard(), &objects, (open.oid, &metadata), open.position, most).await?;
+            let data = read_large_object(&self.guard(), &objects, open.oid, &metadata, open.position, most).await?;
             (open.position + data.len() as u64, Ok(Datum::Bytea(data.into())))
         } else {
             let origin =
@@ -279,7 +289,7 @@ impl Session {
     }
 
     /// Locks the object of a descriptor. Fails with 55000 if the descriptor is read-only.
-    async fn writable(
+    async fn lock_writable_descriptor(
         &mut self,
         command: &'static str,
         number: i64,
@@ -296,8 +306,8 @@ impl Session {
     }
 
     async fn write_descriptor(&mut self, number: i64, data: &[u8]) -> SqlResult<Datum> {
-        let (objects, open, metadata) = self.writable("lowrite()", number).await?;
-        write(&objects, (open.oid, metadata), open.position, data).await?;
+        let (objects, open, metadata) = self.lock_writable_descriptor("lowrite()", number).await?;
+        write(&objects, open.oid, metadata, open.position, data).await?;
         self.open(false)?.large_objects.get(number)?.position += data.len() as u64;
         Ok(Datum::Int4(data.len() as i32))
     }
@@ -342,7 +352,7 @@ impl Session {
     /// deletes them and revokes the role's privileges on all others.
     pub(crate) async fn disown_large_objects(&mut self, role: u32, heir: Option<u32>) -> SqlResult<()> {
         let catalog = self.snapshot();
-        for (oid, _) in self.large_objects().await?.list(|own| own.mentions(role)).await? {
+        for (oid, _) in self.large_objects().await?.list(|metadata| metadata.mentions(role)).await? {
             let objects = self.lock_large_object(oid).await?;
             let Some(mut metadata) = objects.metadata(oid).await? else { continue };
             match (metadata.owner == role, heir) {
@@ -371,16 +381,17 @@ impl Session {
     pub(crate) async fn check_roles_without_large_objects(&mut self, names: &[String]) -> SqlResult<()> {
         /// The maximum number of objects that the error lists.
         const MAX_LISTED: usize = 100;
-        let (catalog, txn) = (self.snapshot(), self.begun().await?.at_fresh_snapshot());
+        let (catalog, txn) = (self.snapshot(), self.locking_txn().await?.at_fresh_snapshot());
         let databases = Vec::from_iter(catalog.databases());
         for name in names {
             let (Some(role), mut lines) = (catalog.roles().named(name).map(|role| role.oid), Vec::new()) else {
                 continue;
             };
             for database in &databases {
-                let found = LargeObjects::new(txn.clone(), database.id).list(|own| own.mentions(role)).await?;
-                let line = |(oid, own): &(u32, Metadata)| {
-                    format!("{} large object {oid}", if own.owner == role { "owner of" } else { "privileges for" })
+                let found =
+                    LargeObjects::new(txn.clone(), database.id).list(|metadata| metadata.mentions(role)).await?;
+                let line = |(oid, metadata): &(u32, Metadata)| {
+                    format!("{} large object {oid}", if metadata.owner == role { "owner of" } else { "privileges for" })
                 };
                 match found.len() {
                     0 => {}
@@ -403,7 +414,7 @@ impl Session {
 }
 
 /// Writes to a locked object. Fails with 22023 if it would grow beyond the maximum length.
-async fn write(objects: &LargeObjects, (oid, metadata): (u32, Metadata), offset: u64, data: &[u8]) -> SqlResult<()> {
+async fn write(objects: &LargeObjects, oid: u32, metadata: Metadata, offset: u64, data: &[u8]) -> SqlResult<()> {
     if offset + data.len() as u64 > MAX_BYTES {
         return Err(invalid(format!("invalid large object write request size: {}", data.len())));
     }
@@ -414,7 +425,8 @@ async fn write(objects: &LargeObjects, (oid, metadata): (u32, Metadata), offset:
 async fn read_large_object(
     guard: &StatementGuard,
     objects: &LargeObjects,
-    (oid, metadata): (u32, &Metadata),
+    oid: u32,
+    metadata: &Metadata,
     offset: u64,
     most: u64,
 ) -> SqlResult<Vec<u8>> {

@@ -43,7 +43,7 @@ const OF_TRANSACTION: [&str; 3] = ["transaction_isolation", "transaction_read_on
 
 /// Returns whether the setting is a mode of the current transaction, such as `transaction_isolation`.
 pub(crate) fn is_transaction_mode(name: &str) -> bool {
-    OF_TRANSACTION.iter().any(|known| known.eq_ignore_ascii_case(name))
+    OF_TRANSACTION.iter().any(|mode| mode.eq_ignore_ascii_case(name))
 }
 
 /// The result of a function that returns `void`.
@@ -64,15 +64,15 @@ fn is_true(arguments: &[Datum], at: usize) -> bool {
 
 impl Session {
     /// Evaluates the built-in function `name`. Fails with 0A000 if it is not implemented.
-    pub(crate) async fn call(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
+    pub(crate) async fn call_function(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
         let is_transactional_message = name == "pg_logical_emit_message" && is_true(arguments, 0);
         if !is_repeatable_function(name) && !is_transactional_message {
             self.transaction.note_lasting_effect();
         }
         match name {
             "pg_notify" => {
-                let said = |at: usize| text(arguments, at).unwrap_or_default();
-                self.backend.pending.lock().notify(said(0), said(1))?;
+                let argument = |at: usize| text(arguments, at).unwrap_or_default();
+                self.backend.pending.lock().notify(argument(0), argument(1))?;
                 Ok(void())
             }
             "set_config" => self.set_config(arguments),
@@ -81,12 +81,12 @@ impl Session {
             }
             _ if slots::is_function(name) => Box::pin(self.slots().slot_function(name, arguments)).await,
             _ if arguments.iter().any(Datum::is_null) => Ok(Datum::Null),
-            _ => self.call_strict(name, arguments).await,
+            _ => self.call_strict_function(name, arguments).await,
         }
     }
 
     /// Evaluates a built-in function whose result is NULL for a NULL argument. `arguments` has none.
-    async fn call_strict(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
+    async fn call_strict_function(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
         match name {
             _ if let Some(what) = name.strip_prefix("pg_replication_origin_") => {
                 Box::pin(self.origin_function(what, arguments)).await
@@ -105,8 +105,8 @@ impl Session {
                 let place = arguments[0].as_i64().unwrap_or(0) as usize;
                 Ok(self.gateway.channels().channel_of(&self.backend, place).map_or(Datum::Null, Datum::text))
             }
-            "pg_cancel_backend" => self.signal(arguments, false).await,
-            "pg_terminate_backend" => self.signal(arguments, true).await,
+            "pg_cancel_backend" => self.signal_backend(arguments, false).await,
+            "pg_terminate_backend" => self.signal_backend(arguments, true).await,
             "pg_sleep" | "pg_sleep_for" | "pg_sleep_until" => {
                 let wait = sleep_duration(&self.gateway, arguments);
                 let clock = Arc::clone(&self.gateway.config().clock);
@@ -148,7 +148,7 @@ impl Session {
             _ if name.ends_with("_size") => {
                 sizes::size(&self.gateway, &self.snapshot(), &self.catalog, name, arguments).await
             }
-            "pg_sequence_last_value" => self.last_value(&arguments[0]).await,
+            "pg_sequence_last_value" => self.sequence_last_value(&arguments[0]).await,
             _ => match AdvisoryCall::named(name) {
                 Some(locking) => {
                     let (backend, timeout) = (Arc::clone(&self.backend), self.settings.typed.lock_timeout);
@@ -162,7 +162,7 @@ impl Session {
 
     /// Implements `pg_cancel_backend` and `pg_terminate_backend` for a session on any node. Returns whether the session
     /// exists. With a timeout in milliseconds as the second argument, waits and returns whether the session has ended.
-    async fn signal(&mut self, arguments: &[Datum], terminate: bool) -> SqlResult<Datum> {
+    async fn signal_backend(&mut self, arguments: &[Datum], terminate: bool) -> SqlResult<Datum> {
         let timeout_ms = u64::try_from(arguments.get(1).and_then(|timeout| timeout.as_i64()).unwrap_or(0))
             .map_err(|_| SqlError::new(SqlState("22003"), "\"timeout\" must not be negative"))?;
         let pid = arguments[0].as_i64().and_then(|pid| u32::try_from(pid).ok()).filter(|pid| *pid > 0);
@@ -197,7 +197,7 @@ impl Session {
     }
 
     /// Returns the last value that a sequence has issued; NULL before the first one.
-    async fn last_value(&mut self, oid: &Datum) -> SqlResult<Datum> {
+    async fn sequence_last_value(&mut self, oid: &Datum) -> SqlResult<Datum> {
         let id = oid.as_i64().and_then(|oid| pg::oids::id_of(oid as u32));
         let snapshot = self.snapshot();
         let Some(sequence) = id.and_then(|id| snapshot.sequence(id)) else { return Ok(Datum::Null) };
@@ -212,7 +212,7 @@ impl Session {
     }
 
     /// Returns a copy of the settings as SHOW reports them, including the current transaction's modes.
-    pub(crate) fn seen_settings(&self) -> SqlResult<Settings> {
+    pub(crate) fn settings_with_modes(&self) -> SqlResult<Settings> {
         let mut settings = self.settings.clone();
         let (read_only, deferrable) = match &self.transaction.state {
             State::Open(open) => (open.read_only, open.deferrable),
@@ -230,8 +230,8 @@ impl Session {
 
     fn current_setting(&self, arguments: &[Datum]) -> SqlResult<Datum> {
         let name = text(arguments, 0).unwrap_or_default();
-        let seen = is_transaction_mode(name).then(|| self.seen_settings()).transpose()?;
-        match seen.as_ref().unwrap_or(&self.settings).show(name) {
+        let with_modes = is_transaction_mode(name).then(|| self.settings_with_modes()).transpose()?;
+        match with_modes.as_ref().unwrap_or(&self.settings).show(name) {
             Ok(value) => Ok(Datum::text(value)),
             Err(error) if is_true(arguments, 1) && error.sqlstate == SqlState::UNDEFINED_OBJECT => Ok(Datum::Null),
             Err(error) => Err(error),
@@ -244,7 +244,7 @@ impl Session {
             .ok_or_else(|| SqlError::new(SqlState::NULL_VALUE_NOT_ALLOWED, "SET requires parameter name"))?;
         match text(arguments, 1) {
             Some(value) if is_transaction_mode(name) => self.set_transaction_mode(name, value, true)?,
-            value => self.assign(name, value, is_true(arguments, 2))?,
+            value => self.assign_setting(name, value, is_true(arguments, 2))?,
         }
         self.current_setting(&arguments[..1])
     }

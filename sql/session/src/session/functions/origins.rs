@@ -51,19 +51,19 @@ fn lsn_datum(lsn: u64) -> Datum {
     if lsn == 0 { Datum::Null } else { Datum::Other(lsn.to_be_bytes().to_vec().into()) }
 }
 
-fn misplaced(message: &str) -> SqlError {
+fn wrong_origin_state(message: &str) -> SqlError {
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
 impl RoutineState {
     fn session_origin(&mut self) -> SqlResult<&mut SessionOrigin> {
-        self.origin.as_deref_mut().ok_or_else(|| misplaced("no replication origin is configured"))
+        self.origin.as_deref_mut().ok_or_else(|| wrong_origin_state("no replication origin is configured"))
     }
 }
 
 impl Session {
     /// Identifies this session as the holder of an origin.
-    pub fn holder(&self) -> Holder {
+    pub fn origin_holder(&self) -> Holder {
         let store = self.gateway.client().local_store().unwrap_or_default().0;
         Holder { gateway: self.gateway.id(), pid: self.backend.pid, store }
     }
@@ -96,7 +96,7 @@ impl Session {
             oid.ok_or_else(|| SqlError::unsupported(format!("the function pg_replication_origin_{what}")))?,
         )?;
         let name = if let Some(Datum::Text(name)) = arguments.first() { name.as_str() } else { "" };
-        let (client, holder) = (self.gateway.client().clone(), self.holder());
+        let (client, holder) = (self.gateway.client().clone(), self.origin_holder());
         match what {
             "create" => return self.create_origin(name).await,
             "drop" => self.drop_origin(name).await?,
@@ -119,9 +119,14 @@ impl Session {
                 return Ok(lsn_datum(origin.newest_progress(&client).await?.remote_lsn));
             }
             "xact_setup" => self.transaction.routines.session_origin()?.lsn = lsn_of(arguments.first())?,
-            "xact_reset" => self.transaction.routines.origin.iter_mut().for_each(|own| own.lsn = Lsn::default()),
+            "xact_reset" => self
+                .transaction
+                .routines
+                .origin
+                .iter_mut()
+                .for_each(|session_origin| session_origin.lsn = Lsn::default()),
             "advance" => {
-                let (origin, lsn) = (self.origin(name).await?, lsn_of(arguments.get(1))?);
+                let (origin, lsn) = (self.find_origin(name).await?, lsn_of(arguments.get(1))?);
                 let former = origin.former_holder(&client).await?;
                 let timeline_start = client.timeline_start().await?.0;
                 let set = |progress: &mut Progress| {
@@ -129,13 +134,13 @@ impl Session {
                 };
                 origin.change(&client, former, set).await?;
             }
-            _ => return Ok(lsn_datum(self.origin(name).await?.newest_progress(&client).await?.remote_lsn)),
+            _ => return Ok(lsn_datum(self.find_origin(name).await?.newest_progress(&client).await?.remote_lsn)),
         }
         Ok(Datum::text(""))
     }
 
     /// Looks up an origin. Fails with 42704 if there is none.
-    async fn origin(&mut self, name: &str) -> SqlResult<Origin> {
+    async fn find_origin(&mut self, name: &str) -> SqlResult<Origin> {
         let found = origin::find(&self.txn().await?.at_fresh_snapshot(), name).await?;
         found.ok_or_else(|| {
             SqlError::new(SqlState::UNDEFINED_OBJECT, format!("replication origin \"{name}\" does not exist"))
@@ -155,7 +160,7 @@ impl Session {
 
     async fn drop_origin(&mut self, name: &str) -> SqlResult<()> {
         self.admit_write("pg_replication_origin_drop()", false)?;
-        let (origin, client) = (self.origin(name).await?, self.gateway.client().clone());
+        let (origin, client) = (self.find_origin(name).await?, self.gateway.client().clone());
         if let Some(holder) = origin.newest_progress(&client).await?.holder
             && holder.is_alive(&client).await?
         {
@@ -167,9 +172,10 @@ impl Session {
     }
 
     async fn set_up_origin(&mut self, name: &str) -> SqlResult<()> {
-        let (origin, client, holder) = (self.origin(name).await?, self.gateway.client().clone(), self.holder());
+        let (origin, client, holder) =
+            (self.find_origin(name).await?, self.gateway.client().clone(), self.origin_holder());
         if self.transaction.routines.origin.is_some() {
-            return Err(misplaced("cannot setup replication origin when one is already setup"));
+            return Err(wrong_origin_state("cannot setup replication origin when one is already setup"));
         }
         origin.check_timeline(&client).await?;
         let former = origin.former_holder(&client).await?;
@@ -182,8 +188,9 @@ impl Session {
     /// Makes the open transaction record the position of the session's origin, if it has written something or has an
     /// id. Fails with 55006 if another session has taken the origin.
     pub(crate) async fn advance_origin(&mut self) -> SqlResult<()> {
-        let Some(own) = &self.transaction.routines.origin else { return Ok(()) };
-        let (origin, lsn, is_eager, holder) = (own.origin.clone(), own.lsn, own.is_eager, self.holder());
+        let Some(session_origin) = &self.transaction.routines.origin else { return Ok(()) };
+        let (origin, lsn, is_eager, holder) =
+            (session_origin.origin.clone(), session_origin.lsn, session_origin.is_eager, self.origin_holder());
         let has_id = self.backend.xid() != 0 && !self.transaction.is_past();
         let open = self.open(false)?;
         let has_written = open.txn.as_ref().is_some_and(|txn| txn.write_count() > 0 || txn.has_spilled());

@@ -23,8 +23,8 @@ const MAX_PARALLEL: usize = 8;
 /// The oids and names of the built-in tablespaces. All tables count as stored in `pg_default`.
 const TABLESPACES: [(u32, &str); 2] = [(1663, "pg_default"), (1664, "pg_global")];
 
-fn means(said: &Datum, oid: u32, name: &str) -> bool {
-    match said {
+fn identifies(name_or_oid: &Datum, oid: u32, name: &str) -> bool {
+    match name_or_oid {
         Datum::Text(text) => text.as_str() == name,
         number => number.as_i64() == Some(oid.into()),
     }
@@ -32,8 +32,8 @@ fn means(said: &Datum, oid: u32, name: &str) -> bool {
 
 /// Handles an unknown object in a size function such as `pg_database_size`. Fails if it was given by name, and returns
 /// `None` if it was given by oid.
-fn unknown(said: &Datum, kind: &str, state: SqlState) -> SqlResult<Option<Vec<KeyRange>>> {
-    match said {
+fn unknown_object(name_or_oid: &Datum, kind: &str, state: SqlState) -> SqlResult<Option<Vec<KeyRange>>> {
+    match name_or_oid {
         Datum::Text(name) => Err(SqlError::new(state, format!("{kind} \"{}\" does not exist", name.as_str()))),
         _ => Ok(None),
     }
@@ -57,25 +57,25 @@ fn relation_ranges(catalog: &CatalogSnapshot, function: &str, arguments: &[Datum
             table.indexes.iter().map(|index| index.id).chain(table.expression_indexes.iter().map(|index| index.id));
         ids.find(|id| oids::of(*id) == oid).map(|id| entries(table, id))
     };
-    let (own, indexes) = match catalog.tables().find(|table| oids::of(table.id) == oid) {
+    let (main_ranges, indexes) = match catalog.tables().find(|table| oids::of(table.id) == oid) {
         Some(table) => (vec![table.rows()], table.stored_indexes().map(|(id, _)| entries(table, id)).collect()),
         None => (Vec::from_iter(catalog.tables().find_map(of_index)), Vec::new()),
     };
-    if own.is_empty() && !has_no_keys(catalog, oid) {
+    if main_ranges.is_empty() && !has_no_keys(catalog, oid) {
         return Ok(None);
     }
     Ok(Some(match function {
         _ if fork != "main" => Vec::new(),
         "pg_indexes_size" => indexes,
-        "pg_total_relation_size" => [own, indexes].concat(),
-        _ => own,
+        "pg_total_relation_size" => [main_ranges, indexes].concat(),
+        _ => main_ranges,
     }))
 }
 
 /// Returns whether the oid is a relation without stored keys of its own: a view, a sequence, a system relation, a
 /// TOAST table, or a primary key index (which is the table itself).
 fn has_no_keys(catalog: &CatalogSnapshot, oid: u32) -> bool {
-    pg::relations::all().iter().any(|known| known.oid == oid)
+    pg::relations::all().iter().any(|relation| relation.oid == oid)
         || system::table_of_internal_relation(catalog, oid).is_some()
         || catalog.tables().any(|table| table.primary_key.is_some() && oids::primary_index(table) == oid)
         || catalog.sequences().any(|sequence| oids::of(sequence.id) == oid)
@@ -85,10 +85,12 @@ fn has_no_keys(catalog: &CatalogSnapshot, oid: u32) -> bool {
 fn database_ranges(
     catalog: &CatalogSnapshot,
     leased: &LeasedCatalog,
-    said: &Datum,
+    name_or_oid: &Datum,
 ) -> SqlResult<Option<Vec<KeyRange>>> {
-    let Some(database) = catalog.databases().find(|known| means(said, oids::database(known.id), &known.name)) else {
-        return unknown(said, "database", SqlState::INVALID_CATALOG_NAME);
+    let Some(database) =
+        catalog.databases().find(|database| identifies(name_or_oid, oids::database(database.id), &database.name))
+    else {
+        return unknown_object(name_or_oid, "database", SqlState::INVALID_CATALOG_NAME);
     };
     if !catalog.acts_as(catalog.user(), READ_ALL_STATS) {
         catalog.check(&Securable::database(&database), acl::CONNECT)?;
@@ -96,11 +98,11 @@ fn database_ranges(
     Ok(Some(leased.of(database.id).tables().flat_map(rows_and_indexes).collect()))
 }
 
-fn tablespace_ranges(leased: &LeasedCatalog, said: &Datum) -> SqlResult<Option<Vec<KeyRange>>> {
-    match TABLESPACES.iter().position(|(oid, name)| means(said, *oid, name)) {
+fn tablespace_ranges(leased: &LeasedCatalog, name_or_oid: &Datum) -> SqlResult<Option<Vec<KeyRange>>> {
+    match TABLESPACES.iter().position(|(oid, name)| identifies(name_or_oid, *oid, name)) {
         Some(0) => Ok(Some(leased.current().tables().flat_map(rows_and_indexes).collect())),
         Some(_) => Ok(Some(Vec::new())),
-        None => unknown(said, "tablespace", SqlState::UNDEFINED_OBJECT),
+        None => unknown_object(name_or_oid, "tablespace", SqlState::UNDEFINED_OBJECT),
     }
 }
 

@@ -61,7 +61,7 @@ impl Session {
             (None, _) => {
                 // An id that the running statement has assigned is newer than the statement's snapshot.
                 let xmax = match self.backend.new_xid().filter(|_| !pg::is_in_user_function()) {
-                    Some(own) => own,
+                    Some(new_xid) => new_xid,
                     None => self.gateway.config().pd.timestamp().await?.0,
                 };
                 snapshot_text(&self.gateway, &self.backend, xmax).await?
@@ -113,7 +113,7 @@ pub(crate) async fn xid_status(gateway: &Gateway, xid: &Datum) -> SqlResult<Datu
     if running_xids(gateway).await?.contains(&xid) {
         return Ok(Datum::text("in progress"));
     }
-    let outcome = gateway.backends().outcomes.lock().iter().rfind(|(own, _)| *own == xid).copied();
+    let outcome = gateway.backends().outcomes.lock().iter().rfind(|(ended_xid, _)| *ended_xid == xid).copied();
     if let Some((_, committed)) = outcome {
         return Ok(Datum::text(if committed { "committed" } else { "aborted" }));
     }
@@ -134,9 +134,9 @@ pub(crate) fn record_outcome(gateway: &Gateway, xid: u64, committed: bool) {
 
 /// Like [`Session::xid`], for a transaction that has begun. Does not take its snapshot.
 pub(crate) async fn assign_xid(gateway: &Gateway, backend: &Backend) -> SqlResult<u64> {
-    let known = backend.xid();
-    if known != 0 && known != PENDING_XID {
-        return Ok(known);
+    let current_xid = backend.xid();
+    if current_xid != 0 && current_xid != PENDING_XID {
+        return Ok(current_xid);
     }
     let mut assignment = XidAssignment { backend, xid: 0 };
     assignment.backend.set_xid(PENDING_XID);
@@ -157,7 +157,7 @@ async fn snapshot_text(gateway: &Gateway, backend: &Backend, xmax: u64) -> SqlRe
     running.retain(|xid| (1..xmax).contains(xid));
     running.sort_unstable();
     let xmin = running.first().copied().unwrap_or(xmax);
-    let own = backend.xid();
-    let others = Vec::from_iter(running.iter().filter(|xid| **xid != own).map(u64::to_string));
+    let session_xid = backend.xid();
+    let others = Vec::from_iter(running.iter().filter(|xid| **xid != session_xid).map(u64::to_string));
     Ok(format!("{xmin}:{xmax}:{}", others.join(",")))
 }

@@ -97,7 +97,7 @@ impl pg::Host for SessionHost<'_> {
 
     fn transaction_start(&self) -> Option<i64> {
         (self.scope.may_commit && self.calls.has_requested.get())
-            .then(|| self.session.borrow().shared_facts().transaction_start)
+            .then(|| self.session.borrow().shared_session_snapshot().transaction_start)
     }
 
     fn note_random_use(&self) {
@@ -203,7 +203,7 @@ impl pg::Host for SessionHost<'_> {
     fn check_notice(&self, notice: &pg::Error) -> pg::Result<()> {
         let session = self.session.borrow();
         let encoding = session.client_encoding();
-        if !encoding.converts() || !session.settings.shows(severity_of(notice)) {
+        if !encoding.converts() || !session.settings.shows_severity(severity_of(notice)) {
             return Ok(());
         }
         let texts = [Some(notice.message()), notice.detail(), notice.hint()];
@@ -230,7 +230,7 @@ impl pg::Host for SessionHost<'_> {
             arguments.iter().zip(types).map(datum).collect::<Result<_, _>>().map_err(outside)?;
         let value = match functions::call(name, &self.described_catalog(), &arguments) {
             Some(value) => value.map_err(outside)?,
-            None => self.request(|session| self.guard.block_on(session.call(name, &arguments))?)?,
+            None => self.request(|session| self.guard.block_on(session.call_function(name, &arguments))?)?,
         };
         match PgType::from_oid(gives) {
             Some(PgType::Void) if value.is_null() => Ok(Value::Null),

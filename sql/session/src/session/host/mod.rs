@@ -61,7 +61,7 @@ impl Session {
         scope: HostScope<'_>,
         work: impl FnOnce(&SessionHost<'_>, &Runtime<'_>) -> SqlResult<T>,
     ) -> SqlResult<T> {
-        let (facts, guard, depth) = (self.shared_facts(), self.guard(), self.settings.frames());
+        let (session_snapshot, guard, depth) = (self.shared_session_snapshot(), self.guard(), self.settings.frames());
         let host = SessionHost {
             session: RefCell::new(self),
             guard,
@@ -70,7 +70,7 @@ impl Session {
             inserts: Default::default(),
             reads: Default::default(),
         };
-        let result = work(&host, &Runtime::new(&facts, names, &host));
+        let result = work(&host, &Runtime::new(&session_snapshot, names, &host));
         let result = match (result, host.verify_carried_keys()) {
             // INSERTs in functions may postpone their uniqueness checks until here. A violation takes precedence over
             // an error from `work`, because the INSERT ran first.
@@ -103,11 +103,11 @@ impl Backend for SessionHost<'_> {
         note_observation();
         let session = self.session.borrow();
         if let SystemRelation::Table { name, .. } = &scan.relation
-            && let Some(rows) = session.own_table(name)?
+            && let Some(rows) = session.session_table(name)?
         {
             return Ok(Arc::new(rows));
         }
-        let (mut snapshot, facts) = (session.snapshot(), session.shared_facts());
+        let (mut snapshot, session_snapshot) = (session.snapshot(), session.shared_session_snapshot());
         // A sample of rows can be decoded only with the descriptor that fits the stored rows.
         if !system::reader::reads_samples(scan) {
             snapshot = session.transaction.routines.described_catalog(snapshot);
@@ -129,7 +129,7 @@ impl Backend for SessionHost<'_> {
                 return self.guard.block_on(Box::pin(subscriptions::rows(name, &databases, txn)))?.map(Arc::new);
             }
         }
-        let rows = system::reader::of_scan(scan, &snapshot, &facts, &session.backend.sequences, txn);
+        let rows = system::reader::of_scan(scan, &snapshot, &session_snapshot, &session.backend.sequences, txn);
         self.guard.block_on(Box::pin(rows))?
     }
 

@@ -129,8 +129,11 @@ impl StatementHost for SessionHost<'_> {
             loop {
                 session.open(false)?;
                 let catalog = session.snapshot();
-                if thread::block_on(session.try_enter(&analyzer_catalog::table_locks(text, &catalog), &catalog, text))??
-                {
+                if thread::block_on(session.try_lock_tables(
+                    &analyzer_catalog::table_locks(text, &catalog),
+                    &catalog,
+                    text,
+                ))?? {
                     return Ok(analyzer_catalog::needed_by(text, &catalog));
                 }
             }
@@ -235,7 +238,7 @@ impl StatementHost for SessionHost<'_> {
     }
 
     fn prepared_statement(&self, name: &str) -> pg::Result<(String, Vec<u32>)> {
-        let prepared = self.request(|session| session.statement(name))?;
+        let prepared = self.request(|session| session.prepared_statement(name))?;
         Ok((prepared.sql.clone(), prepared.plan.param_types.iter().map(|pg_type| pg_type.oid()).collect()))
     }
 

@@ -46,29 +46,29 @@ fn optional(value: &str) -> Datum {
     if value.is_empty() { Datum::Null } else { text(value) }
 }
 
-fn pg_settings(now: &Settings) -> SystemTable {
+fn pg_settings(settings: &Settings) -> SystemTable {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_settings");
-    let (default, mut start) = (Settings::default(), now.clone());
-    start.reset_all();
-    for (name, value) in now.all() {
+    let (default, mut at_login) = (Settings::default(), settings.clone());
+    at_login.reset_all();
+    for (name, value) in settings.all() {
         // Like PostgreSQL, omit the few settings that have no description.
-        let Some(known) = DESCRIBED.get(&name.to_lowercase()) else { continue };
-        let shown = |value: &str| text(in_unit(value, known.unit));
+        let Some(description) = DESCRIBED.get(&name.to_lowercase()) else { continue };
+        let shown = |value: &str| text(in_unit(value, description.unit));
         let value_in = |settings: &Settings| settings.show(name).map_or(Datum::Null, shown);
-        let is_changed = start.show(name).is_ok_and(|first| first != value);
-        let source = if is_changed { "session" } else { now.start_source(name) };
+        let is_changed = at_login.show(name).is_ok_and(|first| first != value);
+        let source = if is_changed { "session" } else { settings.start_source(name) };
         let mut row = vec![
             ("name", text(name)),
             ("setting", shown(value)),
-            ("unit", optional(known.unit)),
-            ("vartype", text(known.vartype)),
+            ("unit", optional(description.unit)),
+            ("vartype", text(description.vartype)),
             ("source", text(source)),
             ("boot_val", value_in(&default)),
-            ("reset_val", value_in(&start)),
+            ("reset_val", value_in(&at_login)),
             ("pending_restart", truth(false)),
         ];
         let is_ignored = crate::session::settings::default_of_ignored(name).is_some();
-        row.extend(known.rest.iter().map(|(column, value)| match *column {
+        row.extend(description.rest.iter().map(|(column, value)| match *column {
             "extra_desc" if is_ignored => (*column, text("This parameter has no effect in FlareDB.")),
             _ => (*column, optional(value)),
         }));
@@ -86,9 +86,9 @@ impl PreparedSource {
 
 impl Session {
     /// Returns the rows of a system view that the session itself fills, such as `pg_settings`; `None` for any other.
-    pub(crate) fn own_table(&self, name: &str) -> SqlResult<Option<SystemTable>> {
+    pub(crate) fn session_table(&self, name: &str) -> SqlResult<Option<SystemTable>> {
         Ok(Some(match name {
-            "pg_settings" => pg_settings(&self.seen_settings()?),
+            "pg_settings" => pg_settings(&self.settings_with_modes()?),
             "pg_prepared_statements" => pg_prepared_statements(&self.statements),
             "pg_hba_file_rules" => {
                 pg_hba_file_rules(&login::rules_in_force(self.snapshot().roles(), self.gateway.is_trusting())?)

@@ -78,9 +78,9 @@ impl WriteBackend for SessionHost<'_> {
             && session.transaction.enter_fence(tables, &session.snapshot(), false, &session.catalog)?
                 != FenceOutcome::Yes
         {
-            thread::block_on(Box::pin(session.lock_reached(tables, sql)))??;
+            thread::block_on(Box::pin(session.lock_more_tables(tables, sql)))??;
         }
-        session.links(sql)
+        session.constraint_state(sql)
     }
 
     fn settings(&self) -> FormatSettings {
@@ -132,26 +132,32 @@ impl Session {
     /// cache. Returns it, or the statements that the child table's rules make of it, with their tables locked.
     fn locked_action(&mut self, action: &foreign::Statement) -> SqlResult<Vec<Arc<CachedQuery>>> {
         let types = Vec::from_iter(action.parameters.iter().map(|(_, column_type)| column_type.pg_type.oid()));
-        let is_it = |known: &Arc<CachedQuery>| *known.text() == action.text && known.statement().parameters() == types;
+        let is_same_action =
+            |cached: &Arc<CachedQuery>| *cached.text() == action.text && cached.statement().parameters() == types;
         loop {
-            if let Some(known) = ACTIONS.with_borrow(|actions| actions.iter().find(|known| is_it(known)).cloned())
-                && self.lock_query(&known)?
+            if let Some(cached) =
+                ACTIONS.with_borrow(|actions| actions.iter().find(|cached| is_same_action(cached)).cloned())
+                && self.lock_query(&cached)?
             {
-                return Ok(vec![known]);
+                return Ok(vec![cached]);
             }
             let catalog = self.snapshot();
             // A foreign key action is exempt from privilege checks and row security, so analyse it without a user.
             // Ignore the caller's search path too, which could substitute other operators.
-            let own_types =
+            let parameter_types =
                 types.iter().flat_map(|oid| catalog.parts_of_type(*oid)).filter_map(|id| catalog.object(id));
-            let schemas =
-                own_types.filter(|object| object.extension.is_some()).map(|object| object.schema.clone()).collect();
-            let facts = pg::SessionSnapshot { user: pg::User::default(), schemas, ..self.facts() };
+            let schemas = parameter_types
+                .filter(|object| object.extension.is_some())
+                .map(|object| object.schema.clone())
+                .collect();
+            let session_snapshot =
+                pg::SessionSnapshot { user: pg::User::default(), schemas, ..self.session_snapshot() };
             let parsed = pg::parse(&action.text)?.pop().ok_or_else(|| SqlError::internal("an empty action"))?;
             let names = analyzer_catalog::of(&action.text, &catalog)?;
             // The actions of rules are not exempt, so they are analysed for the current user: the child table's owner.
             if catalog.has_rules(action.child)
-                && let as_owner = (pg::SessionSnapshot { schemas: facts.schemas.clone(), ..self.facts() })
+                && let as_owner =
+                    (pg::SessionSnapshot { schemas: session_snapshot.schemas.clone(), ..self.session_snapshot() })
                 && let Some((products, ..)) =
                     pg::Statement::by_rules(&parsed, Arc::clone(&names), &types, false, &as_owner)?
             {
@@ -161,10 +167,10 @@ impl Session {
                 }
                 continue;
             }
-            let statement = pg::Statement::new(&parsed, names, &types, false, &facts)?;
+            let statement = pg::Statement::new(&parsed, names, &types, false, &session_snapshot)?;
             let query = CachedQuery::new(statement, Arc::clone(&action.text), &catalog)?;
             ACTIONS.with_borrow_mut(|actions| {
-                actions.retain(|known| !is_it(known));
+                actions.retain(|cached| !is_same_action(cached));
                 actions.truncate(MAX_ACTIONS - 1);
                 actions.insert(0, Arc::clone(&query));
             });

@@ -37,7 +37,7 @@ impl SqlNode {
         let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
         let startup = Startup { user: POSTGRES.into(), database: database.into(), parameters, ..Startup::default() };
         let database = catalog.current().database(database)?;
-        Session::new(Arc::clone(self), Arc::clone(catalog), (&startup, catalog::role::POSTGRES_OID, database))
+        Session::new(Arc::clone(self), Arc::clone(catalog), &startup, catalog::role::POSTGRES_OID, database)
     }
 
     /// Creates a session for a client that has authenticated as [`Gateway::proof`] requires.
@@ -53,7 +53,7 @@ impl SqlNode {
             return Err(denied("must be superuser or replication role to start walsender".to_owned()).fatal());
         }
         let name = &startup.database;
-        let Some(database) = current.databases().find(|known| known.name == *name) else {
+        let Some(database) = current.databases().find(|database| database.name == *name) else {
             let message = format!("database \"{name}\" does not exist");
             return Err(SqlError::new(SqlState::INVALID_CATALOG_NAME, message).fatal());
         };
@@ -66,7 +66,7 @@ impl SqlNode {
             return Err(error.with_detail("User does not have CONNECT privilege.").fatal());
         }
         let id = database.id;
-        let session = Session::new(Arc::clone(self), Arc::clone(catalog), (&startup, role.oid, database))?;
+        let session = Session::new(Arc::clone(self), Arc::clone(catalog), &startup, role.oid, database)?;
         // As in PostgreSQL, the limits of roles and databases leave replication connections and workers out.
         let of_role = self.gateway.backends().count(|backend| backend.role == role.oid && backend.is_client_backend());
         let of_database =

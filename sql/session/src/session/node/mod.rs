@@ -58,18 +58,18 @@ impl SqlNode {
 /// left behind, and resends the replica placement rules to PD. It ends when the node is dropped.
 async fn sweep(node: Weak<SqlNode>) {
     let mut postponed = None;
-    while let Some(this) = node.upgrade() {
-        if let Err(error) = this.drop_orphans().await {
+    while let Some(live_node) = node.upgrade() {
+        if let Err(error) = live_node.drop_orphans().await {
             tracing::warn!(%error, "temporary objects of gateways that are gone were not dropped yet");
         }
-        let clock = Arc::clone(&this.gateway.config().clock);
-        drop(this);
+        let clock = Arc::clone(&live_node.gateway.config().clock);
+        drop(live_node);
         clock.sleep(SWEEP_PAUSE).await;
-        let Some(this) = node.upgrade() else { return };
-        if let Err(error) = this.gateway.reconcile_placement().await {
+        let Some(live_node) = node.upgrade() else { return };
+        if let Err(error) = live_node.gateway.reconcile_placement().await {
             tracing::warn!(%error, "PD may lack the newest placement rules");
         }
-        if let Err(error) = this.gateway.sweep_garbage(&mut postponed).await {
+        if let Err(error) = live_node.gateway.sweep_garbage(&mut postponed).await {
             tracing::warn!(%error, "garbage of gateways that are gone was not deleted yet");
         }
     }

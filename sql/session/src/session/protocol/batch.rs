@@ -30,7 +30,7 @@ const MAX_ROWS: usize = 10_000;
 pub struct Batch {
     statements: Vec<SimpleStatement>,
     queue: Option<Box<Queue>>,
-    held: VecDeque<Step>,
+    buffered: VecDeque<Step>,
     rows: usize,
     retries: u32,
     pause: Duration,
@@ -39,39 +39,40 @@ pub struct Batch {
 
 enum Stage {
     /// Results are buffered and none has been sent, so the statements can still be retried.
-    Holding,
+    Buffering,
     /// The buffer has filled up, so results are being sent to the client and the statements cannot be retried.
-    Leaving,
+    Sending,
     /// The statements have ended: the buffered results are sent, followed by this outcome.
-    Over(SqlResult<()>),
+    Ended(SqlResult<()>),
 }
 
 impl Batch {
     /// Creates a batch that can be retried as a whole, if there are at least two statements and all are queries or DML.
     /// Otherwise gives `queue` back as `Err`, to be run without such retries.
     pub(crate) fn new(queue: Box<Queue>, statements: Vec<SimpleStatement>) -> Result<Box<Self>, Box<Queue>> {
-        let rows = |parsed: &SimpleStatement| matches!(parsed.read, ClassifiedStatement::Command(Command::Sql(_)));
+        let rows =
+            |parsed: &SimpleStatement| matches!(parsed.classified, ClassifiedStatement::Command(Command::Sql(_)));
         if statements.len() < 2 || !statements.iter().all(rows) {
             return Err(queue);
         }
-        let (held, stage) = (VecDeque::new(), Stage::Holding);
+        let (buffered, stage) = (VecDeque::new(), Stage::Buffering);
         let queue = Some(queue);
-        Ok(Box::new(Batch { statements, queue, held, rows: 0, retries: 0, pause: FIRST_PAUSE, stage }))
+        Ok(Box::new(Batch { statements, queue, buffered, rows: 0, retries: 0, pause: FIRST_PAUSE, stage }))
     }
 
-    fn hold(&mut self, step: Step) {
+    fn buffer(&mut self, step: Step) {
         if let Step::Rows(batch) = &step {
             self.rows += batch.len();
         }
-        self.held.push_back(step);
-        if self.held.len() >= MAX_STEPS || self.rows >= MAX_ROWS {
-            self.stage = Stage::Leaving;
+        self.buffered.push_back(step);
+        if self.buffered.len() >= MAX_STEPS || self.rows >= MAX_ROWS {
+            self.stage = Stage::Sending;
         }
     }
 
     /// Discards the buffered results and restarts from the first statement.
-    fn again(&mut self) {
-        self.held.clear();
+    fn restart(&mut self) {
+        self.buffered.clear();
         self.rows = 0;
         self.retries += 1;
         self.pause = (self.pause * 2).min(MAX_PAUSE);
@@ -82,16 +83,16 @@ impl Batch {
 impl Session {
     pub(crate) async fn next_of_batch(&mut self, mut batch: Box<Batch>) -> SqlResult<Option<Step>> {
         let checkpoint = self.checkpoint();
-        while matches!(batch.stage, Stage::Holding) {
+        while matches!(batch.stage, Stage::Buffering) {
             let Some(queue) = batch.queue.take() else { return Ok(None) };
             match self.next_of_queue(queue).await {
                 Ok(Some(step)) => {
                     if let ActiveWork::Simple(queue) = std::mem::replace(&mut self.active, ActiveWork::Nothing) {
                         batch.queue = Some(queue);
                     }
-                    batch.hold(step);
+                    batch.buffer(step);
                 }
-                Ok(None) => batch.stage = Stage::Over(Ok(())),
+                Ok(None) => batch.stage = Stage::Ended(Ok(())),
                 Err(error) if self.transaction.may_retry(&error) && batch.retries < MAX_RETRIES => {
                     self.gateway.count_retry();
                     self.end_implicit();
@@ -102,19 +103,19 @@ impl Session {
                         Ok(())
                     });
                     match paused.await {
-                        Ok(()) => batch.again(),
-                        Err(error) => batch.stage = Stage::Over(Err(error)),
+                        Ok(()) => batch.restart(),
+                        Err(error) => batch.stage = Stage::Ended(Err(error)),
                     }
                 }
-                Err(error) => batch.stage = Stage::Over(Err(error)),
+                Err(error) => batch.stage = Stage::Ended(Err(error)),
             }
         }
-        match (batch.held.pop_front(), &mut batch.stage) {
+        match (batch.buffered.pop_front(), &mut batch.stage) {
             (Some(step), _) => {
                 self.active = ActiveWork::Batch(batch);
                 Ok(Some(step))
             }
-            (None, Stage::Over(end)) => std::mem::replace(end, Ok(())).map(|()| None),
+            (None, Stage::Ended(end)) => std::mem::replace(end, Ok(())).map(|()| None),
             (None, _) => match batch.queue {
                 Some(queue) => self.next_of_queue(queue).await,
                 None => Ok(None),

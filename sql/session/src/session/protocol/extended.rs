@@ -25,10 +25,10 @@ impl Session {
     /// Handles Parse; `""` is the unnamed statement. `param_oids` may list fewer types than there are parameters, and 0
     /// means "infer".
     pub async fn parse(&mut self, name: &str, sql: &str, param_oids: &[u32]) -> SqlResult<()> {
-        let kept = self.prepare(sql, param_oids).and_then(|prepared| {
+        let outcome = self.prepare(sql, param_oids).and_then(|prepared| {
             self.statements.add(name, prepared, || PreparedSource::new(sql, false, &self.gateway))
         });
-        self.noting_failure(kept)
+        self.abort_on_error(outcome)
     }
 
     /// Aborts the open transaction after an error, such as a protocol error, was sent to the client. `is_extended`
@@ -38,7 +38,7 @@ impl Session {
     }
 
     /// Passes on the result of Parse, Bind or Describe. If it is an error, also aborts the transaction.
-    fn noting_failure<T>(&mut self, result: SqlResult<T>) -> SqlResult<T> {
+    fn abort_on_error<T>(&mut self, result: SqlResult<T>) -> SqlResult<T> {
         if result.is_err() {
             self.fail(false);
         }
@@ -46,11 +46,11 @@ impl Session {
     }
 
     fn prepare(&mut self, sql: &str, param_oids: &[u32]) -> SqlResult<PreparedStatement> {
-        let known = |oid: &u32| {
+        let type_of = |oid: &u32| {
             PgType::from_oid(*oid)
                 .ok_or_else(|| SqlError::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {oid} does not exist")))
         };
-        let declared: Vec<PgType> = param_oids.iter().map(known).collect::<SqlResult<_>>()?;
+        let declared: Vec<PgType> = param_oids.iter().map(type_of).collect::<SqlResult<_>>()?;
         let catalog = self.snapshot();
         if self.transaction.check().is_ok()
             && let Some((plan, command, analysis)) =
@@ -67,30 +67,33 @@ impl Session {
         if syntax::split(sql).len() > 1 {
             return Err(SqlError::syntax("cannot insert multiple commands into a prepared statement"));
         }
-        let prepared =
-            self.prepare_read(sql.to_owned(), utility::classify(sql, &self.backend.database.name)?, declared.clone())?;
+        let prepared = self.prepare_classified(
+            sql.to_owned(),
+            utility::classify(sql, &self.backend.database.name)?,
+            declared.clone(),
+        )?;
         if let Some(analysis) = &prepared.analysis {
             let scope = self.settings.cache_scope(&analysis.catalog);
-            self.node.planner.offer_text((sql, &prepared.command), &declared, &prepared.plan, analysis, scope);
+            self.node.planner.offer_text(sql, &prepared.command, &declared, &prepared.plan, analysis, scope);
         }
         Ok(prepared)
     }
 
     /// Prepares a parsed statement. A utility statement (DDL and the like) gets no query plan.
-    pub(crate) fn prepare_read(
+    pub(crate) fn prepare_classified(
         &mut self,
         sql: String,
-        read: ClassifiedStatement,
+        classified: ClassifiedStatement,
         declared: Vec<PgType>,
     ) -> SqlResult<PreparedStatement> {
         self.rebase();
-        let own = match read {
+        let utility = match classified {
             ClassifiedStatement::Command(command) => return self.prepare_command(sql, command, declared),
-            ClassifiedStatement::Utility(own) => own,
+            ClassifiedStatement::Utility(utility) => utility,
         };
         self.transaction.check()?;
         let plan = Arc::new(StatementPlan::plain(PlanKind::Utility));
-        Ok(PreparedStatement { declared, utility: Some(own), ..PreparedStatement::new(sql, plan) })
+        Ok(PreparedStatement { declared, utility: Some(utility), ..PreparedStatement::new(sql, plan) })
     }
 
     pub(crate) fn prepare_command(
@@ -100,29 +103,34 @@ impl Session {
         declared: Vec<PgType>,
     ) -> SqlResult<PreparedStatement> {
         let catalog = self.snapshot();
-        let facts = self.facts_in(Arc::clone(&catalog));
-        let plan = self.node.planner.plan(&sql, &command, &catalog, PlanOptions { declared: &declared, facts: &facts });
+        let session_snapshot = self.session_snapshot_in(Arc::clone(&catalog));
+        let plan = self.node.planner.plan(
+            &sql,
+            &command,
+            &catalog,
+            PlanOptions { declared: &declared, session_snapshot: &session_snapshot },
+        );
         // In a failed transaction, 25P02 takes precedence over any planning error.
         if !plan.as_ref().is_ok_and(|plan| plan.ends_transaction() || matches!(plan.kind, PlanKind::Empty)) {
             self.transaction.check()?;
         }
         let mut plan = plan?;
-        if let Some(fields) = self.named_fields(&command) {
+        if let Some(fields) = self.result_fields(&command) {
             plan.fields = Some(fields);
         }
         // Treat the inferred parameter types as declared, so that replanning keeps them.
         let declared = if plan.param_types.is_empty() { declared } else { plan.param_types.clone() };
-        let (plan, analysis) = (Arc::new(plan), Some(Arc::new(Analysis { catalog, facts })));
+        let (plan, analysis) = (Arc::new(plan), Some(Arc::new(Analysis { catalog, session_snapshot })));
         Ok(PreparedStatement { command, declared, analysis, ..PreparedStatement::new(sql, plan) })
     }
 
     /// Handles Describe of a prepared statement: returns its parameter types and result columns.
     pub async fn describe_statement(&mut self, name: &str) -> SqlResult<StatementDescription> {
-        let described = self.statement(name).map(|prepared| StatementDescription {
+        let described = self.prepared_statement(name).map(|prepared| StatementDescription {
             param_oids: prepared.plan.param_types.iter().map(|pg_type| pg_type.oid()).collect(),
             fields: prepared.plan.fields.clone(),
         });
-        self.noting_failure(described)
+        self.abort_on_error(described)
     }
 
     /// Handles Bind: creates a portal from a prepared statement and parameter values. A list of formats is empty (all
@@ -135,10 +143,10 @@ impl Session {
         params: Vec<Option<Bytes>>,
         result_formats: &[Format],
     ) -> SqlResult<()> {
-        let bound = self.bound(statement, param_formats, params, result_formats);
+        let bound = self.new_portal(statement, param_formats, params, result_formats);
         let savepoints = self.transaction.savepoint_count();
-        let kept = bound.and_then(|bound| self.portals.bind(portal, Portal { savepoints, ..bound }));
-        self.noting_failure(kept)
+        let outcome = bound.and_then(|bound| self.portals.bind(portal, Portal { savepoints, ..bound }));
+        self.abort_on_error(outcome)
     }
 
     /// Completes a Bind whose Execute does not follow at once. As in PostgreSQL, a query locks its tables, is planned
@@ -155,23 +163,23 @@ impl Session {
         if is_query {
             self.log_statement(&portal);
             (portal.is_paged, portal.starts_at_bind) = (true, true);
-            portal.progress = Progress::Running(Box::new(self.start(&mut portal, false).await?));
+            portal.progress = Progress::Running(Box::new(self.start_portal(&mut portal, false).await?));
         } else if portal.plan.changes_rows() && self.transaction.open().is_some() {
             let locked = self.lock_named_tables(&portal.prepared).await;
-            self.noting_failure(locked)?;
+            self.abort_on_error(locked)?;
         }
         self.portals.insert(name.to_owned(), portal);
         Ok(())
     }
 
-    fn bound(
+    fn new_portal(
         &mut self,
         statement: &str,
         param_formats: &[Format],
         params: Vec<Option<Bytes>>,
         result_formats: &[Format],
     ) -> SqlResult<Portal> {
-        let prepared = self.statement(statement)?;
+        let prepared = self.prepared_statement(statement)?;
         if !prepared.plan.ends_transaction() {
             self.transaction.check()?;
         }
@@ -206,11 +214,11 @@ impl Session {
                 [one] => *one,
                 each => each.get(at).copied().unwrap_or_default(),
             };
-            let param = param.map(|bytes| crate::recode::parameter(bytes, (*pg_type, format), self.client_encoding()));
+            let param = param.map(|bytes| crate::recode::parameter(bytes, *pg_type, format, self.client_encoding()));
             values.push(match (param.transpose()?, format) {
                 (None, _) => Datum::Null,
                 (Some(bytes), Format::Text) if pg_type.is_named() => {
-                    self.named(text::checked_text(&bytes)?.as_str(), *pg_type)?
+                    self.resolve_object_name(text::checked_text(&bytes)?.as_str(), *pg_type)?
                 }
                 (Some(bytes), Format::Text) => text::parse(&bytes, pg_type.plain(), &self.settings.format)?,
                 (Some(bytes), Format::Binary) => {
@@ -222,15 +230,15 @@ impl Session {
     }
 
     /// Resolves an object's name to a value of `regclass` or another OID alias type.
-    pub(crate) fn named(&self, text: &str, pg_type: PgType) -> SqlResult<Datum> {
+    pub(crate) fn resolve_object_name(&self, text: &str, pg_type: PgType) -> SqlResult<Datum> {
         let names = analyzer_catalog::of(pg_type.sql_name(), &self.snapshot())?;
-        values::datum(names.input(pg_type.oid(), text, &self.facts())?, pg_type.plain())
+        values::datum(names.input(pg_type.oid(), text, &self.session_snapshot())?, pg_type.plain())
     }
 
     /// Handles Describe of a portal: returns its columns with their formats, or `None` for NoData.
     pub async fn describe_portal(&mut self, name: &str) -> SqlResult<Option<Arc<[Field]>>> {
         let described = self.portals.get(name).ok_or_else(|| no_portal(name)).map(Portal::fields);
-        self.noting_failure(described)
+        self.abort_on_error(described)
     }
 
     /// Result formats of a portal, for encoding its rows.
@@ -256,7 +264,7 @@ impl Session {
             taken.is_paged = max_rows > 0;
             taken.savepoints = self.transaction.savepoint_count();
             // With a row limit the portal outlives this Execute, so its transaction ends only with Sync.
-            match self.start(&mut taken, last && max_rows == 0).await {
+            match self.start_portal(&mut taken, last && max_rows == 0).await {
                 Ok(running) => taken.progress = Progress::Running(Box::new(running)),
                 Err(error) => return Err(self.fail_portal(portal, taken, error)),
             }
@@ -269,7 +277,7 @@ impl Session {
         }
         let runnable = self.transaction.check().and_then(|()| taken.check_runnable(portal));
         self.portals.insert(portal.to_owned(), taken);
-        self.noting_failure(runnable)?;
+        self.abort_on_error(runnable)?;
         self.active = ActiveWork::Portal(portal.to_owned(), (max_rows > 0).then_some(u64::from(max_rows)));
         Ok(())
     }
@@ -282,7 +290,7 @@ impl Session {
             return Ok(Some(step));
         }
         let Some(mut portal) = self.portals.remove(&name) else { return Ok(None) };
-        let mut step = match self.advance(&mut portal, &mut left).await {
+        let mut step = match self.advance_portal(&mut portal, &mut left).await {
             Ok(step) => step,
             Err(error) => return Err(self.fail_portal(&name, portal, error)),
         };

@@ -52,8 +52,9 @@ impl Session {
             }
         };
         if arguments.len() != types.len() {
-            let (given, wanted) = (arguments.len(), types.len());
-            let message = format!("function call message contains {given} arguments but function requires {wanted}");
+            let (supplied, required) = (arguments.len(), types.len());
+            let message =
+                format!("function call message contains {supplied} arguments but function requires {required}");
             return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, message));
         }
         let parameters = Vec::from_iter((1..=types.len()).map(|number| format!("${number}"))).join(", ");

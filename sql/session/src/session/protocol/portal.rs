@@ -23,7 +23,6 @@ use crate::{
 /// Maximum number of prepared statements of a session, and also of its portals.
 pub(crate) const MAX_NAMED: usize = 10_000;
 
-/// A prepared statement.
 #[derive(Clone, Debug)]
 pub(crate) struct PreparedStatement {
     pub sql: String,
@@ -111,7 +110,7 @@ pub(crate) enum RuleRows {
     /// They are dropped, because the extended protocol has described the result before the rules were applied.
     Discarded,
     /// The client gets them, if there is such a SELECT.
-    Wanted,
+    Requested,
     /// The running statement returns them, with these columns.
     Returned(Arc<[Field]>),
 }
@@ -122,11 +121,11 @@ pub(crate) enum HoldState {
     /// The cursor was not declared WITH HOLD, so it ends with its transaction.
     No,
     /// The cursor was declared WITH HOLD, and its transaction is still open.
-    Wanted,
+    Declared,
     /// The cursor's remaining rows are stored, and its transaction is about to commit.
     Stored,
     /// The cursor's remaining rows are stored, and it has outlived its transaction.
-    Done,
+    Held,
 }
 
 pub(crate) enum Progress {
@@ -143,7 +142,7 @@ impl Portal {
     pub(crate) fn new(prepared: Arc<PreparedStatement>, params: Vec<Datum>) -> Self {
         Portal {
             plan: Arc::clone(&prepared.plan),
-            rule_rows: if prepared.simple { RuleRows::Wanted } else { RuleRows::Discarded },
+            rule_rows: if prepared.simple { RuleRows::Requested } else { RuleRows::Discarded },
             prepared,
             params,
             formats: Vec::new(),
@@ -211,7 +210,7 @@ impl Portal {
     pub(crate) fn fields(&self) -> Option<Arc<[Field]>> {
         let fields = match &self.rule_rows {
             RuleRows::Returned(fields) => fields,
-            RuleRows::Discarded | RuleRows::Wanted => self.plan.fields.as_ref()?,
+            RuleRows::Discarded | RuleRows::Requested => self.plan.fields.as_ref()?,
         };
         if self.formats.iter().all(|format| *format == Format::Text) {
             return Some(Arc::clone(fields));

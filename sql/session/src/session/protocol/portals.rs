@@ -78,7 +78,7 @@ impl Portals {
     /// Marks the WITH HOLD cursors of the committing transaction, whose remaining rows have been stored.
     pub fn mark_stored(&mut self) {
         for portal in self.0.values_mut() {
-            if portal.hold == HoldState::Wanted && !matches!(portal.progress, Progress::Failed) {
+            if portal.hold == HoldState::Declared && !matches!(portal.progress, Progress::Failed) {
                 (portal.hold, portal.savepoints) = (HoldState::Stored, 0);
                 if let Some(source) = portal.query_rows() {
                     source.rows.hold();
@@ -90,7 +90,7 @@ impl Portals {
 
     /// Closes the portals that do not outlive a commit.
     pub fn close_before_commit(&mut self) {
-        self.0.retain(|_, portal| matches!(portal.hold, HoldState::Stored | HoldState::Done));
+        self.0.retain(|_, portal| matches!(portal.hold, HoldState::Stored | HoldState::Held));
     }
 
     /// Hands the portals that were started after the savepoint at this position over to the enclosing level.
@@ -118,7 +118,7 @@ impl Portals {
     /// Pins or unpins the cursor of a PL/pgSQL FOR loop. A pinned cursor cannot be closed, and survives a COMMIT.
     pub fn pin_cursor(&mut self, name: &str, is_pinned: bool) {
         if let Some(Portal { cursor: Some(cursor), hold, .. }) = self.0.get_mut(name) {
-            (cursor.is_pinned, *hold) = (is_pinned, if is_pinned { HoldState::Wanted } else { HoldState::No });
+            (cursor.is_pinned, *hold) = (is_pinned, if is_pinned { HoldState::Declared } else { HoldState::No });
         }
     }
 
@@ -145,7 +145,7 @@ impl Portals {
 
     /// Closes all portals and cursors, except the WITH HOLD cursors of earlier transactions.
     pub fn close_unheld(&mut self) {
-        self.0.retain(|_, portal| portal.hold == HoldState::Done);
+        self.0.retain(|_, portal| portal.hold == HoldState::Held);
     }
 
     /// Closes the cursors at the end of a transaction. WITH HOLD cursors survive a commit. The cursor of a running
@@ -154,9 +154,9 @@ impl Portals {
         self.0.retain(|_, portal| {
             let Some(cursor) = portal.cursor else { return true };
             if portal.hold == HoldState::Stored && (committed || cursor.is_pinned) {
-                portal.hold = HoldState::Done;
+                portal.hold = HoldState::Held;
             }
-            portal.hold == HoldState::Done
+            portal.hold == HoldState::Held
         });
     }
 
@@ -164,7 +164,8 @@ impl Portals {
     /// in every other case.
     pub fn next_stored_row(&mut self, name: &str, row: &mut Vec<Value>) -> SqlResult<bool> {
         let source = self.0.get_mut(name).and_then(Portal::query_rows);
-        let Some(QueryRows { query, rows, .. }) = source.filter(|it| it.rows.position() < it.rows.count()) else {
+        let Some(QueryRows { query, rows, .. }) = source.filter(|source| source.rows.position() < source.rows.count())
+        else {
             return Ok(false);
         };
         rows.move_to(rows.position() + 1)?;

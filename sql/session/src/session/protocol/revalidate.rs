@@ -23,8 +23,8 @@ use crate::{
 /// Returns `catalog` as seen with the search path that was in effect at the portal's Bind or DECLARE.
 fn portal_catalog(portal: &Portal, catalog: &Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
     match portal.prepared.analysis.as_ref().map(|analysis| analysis.catalog.searched()) {
-        Some(own) if !own.has_same_path(catalog.searched()) => {
-            Arc::new(catalog.seen_from(SearchPathAndRole { actor: catalog.searched().actor, ..own.clone() }))
+        Some(bound_path) if !bound_path.has_same_path(catalog.searched()) => {
+            Arc::new(catalog.seen_from(SearchPathAndRole { actor: catalog.searched().actor, ..bound_path.clone() }))
         }
         _ => Arc::clone(catalog),
     }
@@ -33,22 +33,22 @@ fn portal_catalog(portal: &Portal, catalog: &Arc<CatalogSnapshot>) -> Arc<Catalo
 /// After ALTER TYPE … RENAME VALUE, returns a prepared statement's text with the new enum labels in its literals.
 /// Returns `None` if no label was renamed, or if the statement must be reanalysed anyway.
 fn with_renamed_labels(prepared: &PreparedStatement, now: &CatalogSnapshot) -> Option<String> {
-    let Analysis { catalog: before, facts } = &**prepared.analysis.as_ref()?;
-    if before.of_kind(pg::ObjectKind::Type).all(|known| now.object(known.id) == Some(known))
+    let Analysis { catalog: before, session_snapshot } = &**prepared.analysis.as_ref()?;
+    if before.of_kind(pg::ObjectKind::Type).all(|old_type| now.object(old_type.id) == Some(old_type))
         || now.invalidates_beside_labels(before, prepared.plan.dependencies())
     {
         return None;
     }
-    let original = QueryStatement::analyze(&prepared.sql, before, &prepared.declared, facts).ok()?;
+    let original = QueryStatement::analyze(&prepared.sql, before, &prepared.declared, session_snapshot).ok()?;
     let statements = Vec::from_iter(original.queries.iter().map(|query| query.statement()));
     let names = catalog::analyzer_catalog::of(&prepared.sql, now).ok()?;
-    pg::Statement::with_renamed_labels(&statements, &prepared.sql, &names, facts).ok()?
+    pg::Statement::with_renamed_labels(&statements, &prepared.sql, &names, session_snapshot).ok()?
 }
 
 impl Session {
     /// Returns the prepared statement with this name, replanned if the search path has changed since it was analysed.
     /// Fails with 26000 if there is none.
-    pub(crate) fn statement(&mut self, name: &str) -> SqlResult<Arc<PreparedStatement>> {
+    pub(crate) fn prepared_statement(&mut self, name: &str) -> SqlResult<Arc<PreparedStatement>> {
         let prepared = Arc::clone(self.statements.get(name).ok_or_else(|| no_statement(name))?);
         if !matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) {
             return Ok(prepared);
@@ -110,7 +110,10 @@ impl Session {
     ) -> SqlResult<()> {
         let (prepared, catalog) = (&portal.prepared, portal_catalog(portal, catalog));
         let sql = if let Command::AsOf(_, _, text) = &prepared.command { text } else { &*prepared.sql };
-        let options = PlanOptions { declared: &prepared.declared, facts: &self.facts_in(Arc::clone(&catalog)) };
+        let options = PlanOptions {
+            declared: &prepared.declared,
+            session_snapshot: &self.session_snapshot_in(Arc::clone(&catalog)),
+        };
         let plan = self.node.planner.analyze(sql, &catalog, options, refusal)?;
         portal.plan = Arc::new(StatementPlan { as_of: portal.plan.as_of.clone(), ..plan });
         if prepared.unparsed {
@@ -122,7 +125,8 @@ impl Session {
 
     /// Replans a simple-protocol statement that was found in the cache by its text without literals.
     fn replan_by_shape(&self, portal: &mut Portal, snapshot: &Arc<CatalogSnapshot>) -> SqlResult<()> {
-        let (sql, options) = (&portal.prepared.sql, PlanOptions { declared: &[], facts: &self.facts() });
+        let (sql, options) =
+            (&portal.prepared.sql, PlanOptions { declared: &[], session_snapshot: &self.session_snapshot() });
         portal.plan = Arc::new(self.node.planner.plan(sql, &parse_one(sql)?, snapshot, options)?);
         portal.params.clear();
         Ok(())
@@ -135,16 +139,16 @@ impl Session {
         prepared: &Arc<PreparedStatement>,
         snapshot: Arc<CatalogSnapshot>,
     ) -> SqlResult<Arc<PreparedStatement>> {
-        let (used, now) = (prepared.plan.dependencies(), self.facts_in(Arc::clone(&snapshot)));
+        let (used, now) = (prepared.plan.dependencies(), self.session_snapshot_in(Arc::clone(&snapshot)));
         let renamed = with_renamed_labels(prepared, &snapshot);
         let is_valid = |analysis: &Arc<Analysis>| renamed.is_some() || !snapshot.invalidates(&analysis.catalog, &used);
         let valid = prepared.analysis.clone().filter(is_valid);
-        let analysis =
-            valid.unwrap_or_else(|| Arc::new(Analysis { catalog: Arc::clone(&snapshot), facts: now.clone() }));
+        let analysis = valid
+            .unwrap_or_else(|| Arc::new(Analysis { catalog: Arc::clone(&snapshot), session_snapshot: now.clone() }));
         let version = snapshot.plan_version();
         let catalog = snapshot.without_later_namesakes(&analysis.catalog, &used).map_or(snapshot, Arc::new);
-        let facts = pg::SessionSnapshot { user: now.user, ..analysis.facts.clone() };
-        let options = PlanOptions { declared: &prepared.declared, facts: &facts };
+        let session_snapshot = pg::SessionSnapshot { user: now.user, ..analysis.session_snapshot.clone() };
+        let options = PlanOptions { declared: &prepared.declared, session_snapshot: &session_snapshot };
         let plan = match &renamed {
             Some(sql) => self.node.planner.analyze(sql, &catalog, options, None),
             None => self.node.planner.plan(&prepared.sql, &prepared.command, &catalog, options),

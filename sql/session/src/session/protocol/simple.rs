@@ -24,14 +24,14 @@ const STATEMENTS_AT_ONCE: usize = 64;
 /// The execution state of a Query message.
 pub struct Queue {
     /// Statements that have not started.
-    rest: VecDeque<SimpleStatement>,
+    unstarted: VecDeque<SimpleStatement>,
     /// Whether the message has only one statement. Outside of a transaction, that is a transaction of its own.
     single: bool,
     running: Option<Portal>,
     /// Whether the RowDescription of the running statement has been sent.
-    described: bool,
+    is_described: bool,
     /// The number of statements started so far.
-    begun: usize,
+    started_count: usize,
     /// A statement's error that is held back until the client has been sent the statement's RowDescription.
     failure: Option<SqlError>,
 }
@@ -40,7 +40,7 @@ pub struct Queue {
 #[derive(Clone)]
 pub(crate) struct SimpleStatement {
     sql: String,
-    pub(crate) read: ClassifiedStatement,
+    pub(crate) classified: ClassifiedStatement,
     /// The number of characters before the statement in its message, for error positions.
     before: u32,
 }
@@ -48,9 +48,9 @@ pub(crate) struct SimpleStatement {
 impl Queue {
     /// Creates the queue of a Query message's statements, none of which has started.
     pub(crate) fn of(statements: impl IntoIterator<Item = SimpleStatement>) -> Self {
-        let rest: VecDeque<SimpleStatement> = statements.into_iter().collect();
-        let single = rest.len() == 1;
-        Queue { rest, single, running: None, described: false, begun: 0, failure: None }
+        let unstarted: VecDeque<SimpleStatement> = statements.into_iter().collect();
+        let single = unstarted.len() == 1;
+        Queue { unstarted, single, running: None, is_described: false, started_count: 0, failure: None }
     }
 
     pub(crate) fn running_portal(&mut self) -> Option<&mut Portal> {
@@ -69,13 +69,13 @@ impl Session {
     pub async fn simple(&mut self, sql: &str) -> SqlResult<()> {
         self.begin_statement(sql)?;
         self.portals.remove("");
-        if let Some(portal) = self.known(sql) {
+        if let Some(portal) = self.cached_portal(sql) {
             let queue = Queue {
-                rest: VecDeque::new(),
+                unstarted: VecDeque::new(),
                 single: true,
                 running: Some(portal),
-                described: false,
-                begun: 0,
+                is_described: false,
+                started_count: 0,
                 failure: None,
             };
             self.active = ActiveWork::Simple(Box::new(queue));
@@ -88,7 +88,7 @@ impl Session {
         }
         let queue = Box::new(queue?);
         let idle = matches!(self.transaction.state, State::Idle);
-        let statements = if idle && !queue.single { queue.rest.iter().cloned().collect() } else { Vec::new() };
+        let statements = if idle && !queue.single { queue.unstarted.iter().cloned().collect() } else { Vec::new() };
         self.active = match Batch::new(queue, statements) {
             Ok(batch) => ActiveWork::Batch(batch),
             Err(queue) => ActiveWork::Simple(queue),
@@ -98,7 +98,7 @@ impl Session {
 
     /// Looks up a Query message's text in the gateway's statement cache, and returns a portal for it without parsing.
     /// Only texts with a single statement are cached.
-    fn known(&mut self, sql: &str) -> Option<Portal> {
+    fn cached_portal(&mut self, sql: &str) -> Option<Portal> {
         self.transaction.check().ok()?;
         let (sql, catalog, planner) = (trimmed(sql), self.snapshot(), &self.node.planner);
         let scope = self.settings.cache_scope(&catalog);
@@ -133,7 +133,7 @@ impl Session {
             };
             if matches!(portal.progress, Progress::New) {
                 self.log_statement(&portal);
-                let running = match self.start(&mut portal, queue.single).await {
+                let running = match self.start_portal(&mut portal, queue.single).await {
                     Err(error)
                         if portal.is_streaming
                             && let Some(fields) = portal.fields() =>
@@ -145,19 +145,19 @@ impl Session {
                     started => started?,
                 };
                 portal.progress = Progress::Running(Box::new(running));
-                queue.described = false;
+                queue.is_described = false;
                 queue.running = Some(portal);
                 continue;
             }
-            if !queue.described {
-                queue.described = true;
+            if !queue.is_described {
+                queue.is_described = true;
                 if let Some(fields) = portal.fields() {
                     queue.running = Some(portal);
                     self.active = ActiveWork::Simple(queue);
                     return Ok(Some(Step::Fields(fields)));
                 }
             }
-            let step = self.advance(&mut portal, &mut None).await?;
+            let step = self.advance_portal(&mut portal, &mut None).await?;
             match step {
                 Some(Step::Done(_) | Step::Empty) => {}
                 _ => queue.running = Some(portal),
@@ -169,24 +169,24 @@ impl Session {
 
     /// Plans the message's next statement. If none is left, commits the implicit transaction and returns `false`.
     async fn next_statement(&mut self, queue: &mut Queue) -> SqlResult<bool> {
-        let Some(SimpleStatement { sql, read, before }) = queue.rest.pop_front() else {
+        let Some(SimpleStatement { sql, classified, before }) = queue.unstarted.pop_front() else {
             if !self.transaction.in_block() {
                 self.hold_cursors().await?;
                 self.commit().await?;
             }
             return Ok(false);
         };
-        queue.begun += 1;
-        if queue.begun.is_multiple_of(STATEMENTS_AT_ONCE) {
+        queue.started_count += 1;
+        if queue.started_count.is_multiple_of(STATEMENTS_AT_ONCE) {
             yield_now().await;
         }
         // PREPARE and function definitions may contain `$n`, which get their values later.
-        let has_own = match &read {
+        let has_own = match &classified {
             ClassifiedStatement::Command(command) => matches!(command, Command::Prepare(_) | Command::Define(_)),
             ClassifiedStatement::Utility(statement) => statement.has_own_parameters(),
         };
         let checked = if has_own { Ok(()) } else { check_no_parameters(&sql) };
-        let planned = checked.and_then(|()| self.prepare_read(sql, read, Vec::new()));
+        let planned = checked.and_then(|()| self.prepare_classified(sql, classified, Vec::new()));
         let prepared = match planned {
             Ok(prepared) => Arc::new(PreparedStatement { simple: true, ..prepared }),
             Err(error) => {
@@ -198,7 +198,7 @@ impl Session {
             let (sql, planner, scope) =
                 (trimmed(&prepared.sql), &self.node.planner, self.settings.cache_scope(&analysis.catalog));
             planner.offer_shape(sql, &prepared.plan, analysis, scope);
-            planner.offer_text((sql, &prepared.command), &[], &prepared.plan, analysis, scope);
+            planner.offer_text(sql, &prepared.command, &[], &prepared.plan, analysis, scope);
         }
         let formats = self.portals.simple_formats(&prepared.command);
         queue.running = Some(Portal { formats, ..Portal::new(prepared, Vec::new()) });
@@ -216,7 +216,7 @@ impl Session {
 
 fn parse_message(backend: &Backend, sql: &str) -> SqlResult<Queue> {
     let texts = split(sql);
-    let mut rest = VecDeque::with_capacity(texts.len());
+    let mut unstarted = VecDeque::with_capacity(texts.len());
     let (mut at, mut characters) = (0, 0);
     for text in &texts {
         // Error positions count from the start of the whole message.
@@ -224,19 +224,19 @@ fn parse_message(backend: &Backend, sql: &str) -> SqlResult<Queue> {
         characters += sql[at..begin].chars().count();
         at = begin;
         let before = u32::try_from(characters).unwrap_or(0);
-        let read = utility::classify(text, &backend.database.name).map_err(|error| {
+        let classified = utility::classify(text, &backend.database.name).map_err(|error| {
             let ended = sql[begin + text.len()..].starts_with(';');
             let error = if ended { error.before_semicolon(text) } else { error };
             error.shifted(before)
         })?;
-        rest.push_back(SimpleStatement { sql: (*text).to_owned(), read, before });
+        unstarted.push_back(SimpleStatement { sql: (*text).to_owned(), classified, before });
     }
-    if rest.is_empty() {
-        rest.push_back(SimpleStatement {
+    if unstarted.is_empty() {
+        unstarted.push_back(SimpleStatement {
             sql: String::new(),
-            read: ClassifiedStatement::Command(Command::Empty),
+            classified: ClassifiedStatement::Command(Command::Empty),
             before: 0,
         });
     }
-    Ok(Queue::of(rest))
+    Ok(Queue::of(unstarted))
 }

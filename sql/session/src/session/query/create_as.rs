@@ -36,18 +36,19 @@ impl Session {
     pub(crate) fn create_as<'a>(
         &'a mut self,
         create: &'a CreateTableAs,
-        (types, params): (&'a [PgType], &'a [Datum]),
+        types: &'a [PgType],
+        params: &'a [Datum],
         single: bool,
     ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             self.open(false)?;
             self.admit_write("CREATE TABLE AS", false)?;
-            let (create, types, params) = self.resolve_execute(create, (types, params)).await?;
-            let made = self.make_and_fill(&create, (&types, &params), false).await?;
+            let (create, types, params) = self.resolve_execute(create, types, params).await?;
+            let outcome = self.make_and_fill(&create, &types, &params, false).await?;
             if single {
                 self.commit().await?;
             }
-            Ok(RunningStatement::done(match made {
+            Ok(RunningStatement::done(match outcome {
                 CreateAsOutcome::Filled(count) => format!("SELECT {count}"),
                 CreateAsOutcome::Nothing | CreateAsOutcome::Empty => "CREATE TABLE AS".to_owned(),
             }))
@@ -58,21 +59,22 @@ impl Session {
     pub(crate) async fn make_and_fill(
         &mut self,
         create: &CreateTableAs,
-        (types, params): (&[PgType], &[Datum]),
+        types: &[PgType],
+        params: &[Datum],
         is_view: bool,
     ) -> SqlResult<CreateAsOutcome> {
         let Some(name) = self.create_result_table(create, types, is_view).await? else {
             return Ok(CreateAsOutcome::Nothing);
         };
         let lifted = self.lift_privileges(&name)?;
-        let made = match create.with_data {
+        let outcome = match create.with_data {
             true => CreateAsOutcome::Filled(
-                self.fill(create.insert_statement(&name.to_string())?, (types, params)).await?.inserted()?,
+                self.fill_table(create.insert_statement(&name.to_string())?, types, params).await?.inserted()?,
             ),
             false => CreateAsOutcome::Empty,
         };
         self.set_protection(lifted)?;
-        self.finish_result_table(create, name, is_view).await.map(|()| made)
+        self.finish_result_table(create, name, is_view).await.map(|()| outcome)
     }
 
     /// Lets the owner of a table fill it, even if the owner's privileges were revoked. Returns the table's protection
@@ -105,11 +107,12 @@ impl Session {
     pub(crate) async fn resolve_execute(
         &mut self,
         create: &CreateTableAs,
-        (types, params): (&[PgType], &[Datum]),
+        types: &[PgType],
+        params: &[Datum],
     ) -> SqlResult<(CreateTableAs, Vec<PgType>, Vec<Datum>)> {
         match parse_one(&create.query)? {
             Command::Execute(execute) => {
-                let (prepared, params) = self.executed(&execute).await?;
+                let (prepared, params) = self.bind_execute_arguments(&execute).await?;
                 let create = CreateTableAs { query: prepared.sql.to_string(), ..create.clone() };
                 Ok((create, prepared.plan.param_types.clone(), params))
             }
@@ -126,10 +129,10 @@ impl Session {
         is_view: bool,
     ) -> SqlResult<Option<RelationName>> {
         let mut table = CreateTable { columns: self.result_columns(create, types)?, ..create.table.clone() };
-        let ((mut name, exists), wanted) = (self.new_relation(&table)?, &create.table.name.name);
+        let ((mut name, exists), final_name) = (self.new_relation(&table)?, &create.table.name.name);
         // The query may read another relation of the same name, which the new table would shadow. In that case use a
         // scratch name until the table is filled.
-        let may_hide = !exists && self.snapshot().securable_relation(&(None, wanted.clone())).is_ok();
+        let may_hide = !exists && self.snapshot().securable_relation(&(None, final_name.clone())).is_ok();
         if may_hide {
             name.name = format!("flaredb_new_{}", self.gateway.new_ids(1).await?);
             table.name.name.clone_from(&name.name);
@@ -151,7 +154,7 @@ impl Session {
         name: RelationName,
         is_view: bool,
     ) -> SqlResult<()> {
-        let wanted = &create.table.name.name;
+        let final_name = &create.table.name.name;
         if is_view {
             let change = Change::Close {
                 name: &name,
@@ -160,9 +163,9 @@ impl Session {
             };
             self.schema_change(SchemaStatement::Materialized(&change), false).await?;
         }
-        if name.name != *wanted {
+        if name.name != *final_name {
             let table = self.snapshot().relation(&name)?.id;
-            let actions = vec![AlterAction::Rename(wanted.clone())];
+            let actions = vec![AlterAction::Rename(final_name.clone())];
             let rename = AlterTable { class: Class::Table, name, if_exists: false, only: false, actions };
             self.schema_change(SchemaStatement::Ddl(&Ddl::AlterTable(rename), &create.query), false).await?;
             Box::pin(self.resume_recording(table)).await?;
@@ -175,7 +178,8 @@ impl Session {
         let query = parse_one(&create.query)
             .and_then(|query| self.prepare_command(create.query.clone(), query, types.to_vec()));
         let query = query.map_err(|error| error.shifted(create.query_at as u32))?;
-        let collations = ddl::table::collation::of_result(&self.snapshot(), (&create.query, types), &self.facts())?;
+        let collations =
+            ddl::table::collation::of_result(&self.snapshot(), (&create.query, types), &self.session_snapshot())?;
         let fields = query.plan.fields.as_ref().ok_or_else(|| SqlError::syntax("the query has no result"))?;
         if create.columns.len() > fields.len() {
             return Err(SqlError::syntax("too many column names were specified"));
@@ -203,13 +207,14 @@ impl Session {
     }
 
     /// Runs the internal INSERT that fills a table for CREATE TABLE AS or a similar statement.
-    pub(crate) async fn fill(
+    pub(crate) async fn fill_table(
         &mut self,
         text: String,
-        (types, params): (&[PgType], &[Datum]),
+        types: &[PgType],
+        params: &[Datum],
     ) -> SqlResult<RunningStatement> {
         let prepared = self.prepare_command(text.clone(), parse_one(&text)?, types.to_vec())?;
         let mut portal = Portal::new(Arc::new(prepared), params.to_vec());
-        self.start(&mut portal, false).await
+        self.start_portal(&mut portal, false).await
     }
 }

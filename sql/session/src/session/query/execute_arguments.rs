@@ -44,7 +44,7 @@ fn type_name(oid: u32, catalog: &Arc<CatalogSnapshot>) -> SqlResult<String> {
 impl Session {
     fn analyse_text(&self, text: &str, catalog: &Arc<CatalogSnapshot>) -> SqlResult<pg::Statement> {
         let parsed = pg::parse(text)?.pop().ok_or_else(|| SqlError::internal("an empty argument"))?;
-        Ok(pg::Statement::new(&parsed, analyzer_catalog::of(text, catalog)?, &[], false, &self.facts())?)
+        Ok(pg::Statement::new(&parsed, analyzer_catalog::of(text, catalog)?, &[], false, &self.session_snapshot())?)
     }
 
     /// Computes the argument of EXECUTE for the parameter `number`, from 1, as a value of type `to`. Fails with 42804
@@ -58,19 +58,22 @@ impl Session {
         thread::enter().await?;
         let query = loop {
             let (catalog, argument) = (self.snapshot(), text_of(argument));
-            let wanted = type_name(to.oid(), &catalog)?;
+            let parameter_type = type_name(to.oid(), &catalog)?;
             // The cast that computes the value is explicit, and so allows more than PostgreSQL does.
-            let typed =
-                self.analyse_text(&format!("SELECT pg_catalog.pg_typeof({argument}), NULL::{wanted}"), &catalog)?;
-            let given = typed.query().targets.first().and_then(|call| Some(call.expr.children().first()?.ty));
-            if let Some(given) = given.filter(|given| !pg::tree::is_assignable(*given, to.oid())) {
-                let given = type_name(given, &catalog)?;
-                let message =
-                    format!("parameter ${number} of type {given} cannot be coerced to the expected type {wanted}");
+            let typed = self
+                .analyse_text(&format!("SELECT pg_catalog.pg_typeof({argument}), NULL::{parameter_type}"), &catalog)?;
+            let argument_type = typed.query().targets.first().and_then(|call| Some(call.expr.children().first()?.ty));
+            if let Some(argument_type) =
+                argument_type.filter(|argument_type| !pg::tree::is_assignable(*argument_type, to.oid()))
+            {
+                let argument_type = type_name(argument_type, &catalog)?;
+                let message = format!(
+                    "parameter ${number} of type {argument_type} cannot be coerced to the expected type {parameter_type}"
+                );
                 return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message)
                     .with_hint("You will need to rewrite or cast the expression."));
             }
-            let text = format!("SELECT CAST(({argument}) AS {wanted})");
+            let text = format!("SELECT CAST(({argument}) AS {parameter_type})");
             let statement = self.analyse_text(&text, &catalog)?;
             let mut queries = 0;
             pg::tree::visit_queries(statement.query(), &mut |_| queries += 1);

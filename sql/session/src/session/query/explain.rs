@@ -38,9 +38,6 @@ use crate::{
     },
 };
 
-/// The types and the values of a statement's parameters.
-type Parameters<'a> = (&'a [PgType], &'a [Datum]);
-
 /// The plan of one query, with the time and the round trips of its run.
 struct QueryReport {
     plan: ExplainNode,
@@ -57,7 +54,7 @@ impl Session {
         single: bool,
     ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            let rows = self.explain_rows(explain, (&outer.plan.param_types, &outer.params)).await?;
+            let rows = self.explain_rows(explain, &outer.plan.param_types, &outer.params).await?;
             if single {
                 self.commit().await?;
             }
@@ -65,7 +62,11 @@ impl Session {
             let datums = rows.into_iter().map(|row| values::datum(Value::Text(row), column_type));
             let datums = datums.collect::<SqlResult<Vec<Datum>>>()?;
             let shape = Arc::new(RowShape { types: vec![column_type], settings: self.settings.format.clone() });
-            Ok(super::run::few(shape, Rows { count: datums.len(), datums }, Tag::Fixed("EXPLAIN".to_owned())))
+            Ok(super::run::completed_with_rows(
+                shape,
+                Rows { count: datums.len(), datums },
+                Tag::Fixed("EXPLAIN".to_owned()),
+            ))
         })
     }
 
@@ -75,15 +76,20 @@ impl Session {
         let Command::Explain(explain) = parse_one(text)? else { return Err(SqlError::internal("no EXPLAIN")) };
         let mut explain = Arc::unwrap_or_clone(explain);
         explain.inner.command = for_executor(&explain.inner.command);
-        self.explain_rows(&explain, (&[], &[])).await
+        self.explain_rows(&explain, &[], &[]).await
     }
 
-    async fn explain_rows(&mut self, explain: &ExplainStatement, parameters: Parameters<'_>) -> SqlResult<Vec<String>> {
+    async fn explain_rows(
+        &mut self,
+        explain: &ExplainStatement,
+        types: &[PgType],
+        params: &[Datum],
+    ) -> SqlResult<Vec<String>> {
         self.open(false)?;
         let outer_trips = self.transaction.round_trips.clone();
         let queries = match &explain.inner.command {
-            Command::Utility(parsed) => Box::pin(self.explain_create_as(parsed, explain, parameters)).await,
-            _ => self.explain_inner(&explain.inner, parameters, explain.options).await,
+            Command::Utility(parsed) => Box::pin(self.explain_create_as(parsed, explain, types, params)).await,
+            _ => self.explain_inner(&explain.inner, types, params, explain.options).await,
         };
         self.transaction.round_trips = outer_trips;
         let returned = self.return_sequence_values();
@@ -98,7 +104,8 @@ impl Session {
     async fn explain_inner(
         &mut self,
         inner: &InnerStatement,
-        (types, params): Parameters<'_>,
+        types: &[PgType],
+        params: &[Datum],
         options: Options,
     ) -> SqlResult<Vec<ExplainQuery>> {
         let began = self.gateway.config().clock.now();
@@ -106,7 +113,7 @@ impl Session {
         let prepared = prepared.map_err(|error| error.shifted(inner.at))?;
         let portal = match &inner.command {
             Command::Execute(execute) => {
-                self.executed(execute).await.map(|(prepared, params)| Portal::new(prepared, params))?
+                self.bind_execute_arguments(execute).await.map(|(prepared, params)| Portal::new(prepared, params))?
             }
             Command::Declare(declare) => {
                 let query =
@@ -125,19 +132,20 @@ impl Session {
         &mut self,
         parsed: &pg::ParsedStatement,
         explain: &ExplainStatement,
-        parameters: Parameters<'_>,
+        types: &[PgType],
+        params: &[Datum],
     ) -> SqlResult<Vec<ExplainQuery>> {
         let (create, is_view) = match Utility::of(parsed, &self.backend.database.name)? {
             Some(Utility::CreateTableAs(create)) => (create, false),
             Some(Utility::CreateMaterializedView(create)) => (create, true),
             _ => return Err(SqlError::unsupported("EXPLAIN of REFRESH MATERIALIZED VIEW")),
         };
-        let (create, types, params) = self.resolve_execute(&create, parameters).await?;
+        let (create, types, params) = self.resolve_execute(&create, types, params).await?;
         let at = explain.inner.at + create.query_at as u32;
         let mut inner = InnerStatement { sql: create.query.clone(), at, command: Command::Rows(None) };
         let (_, exists) = self.new_relation(&create.table)?;
         if !explain.options.analyze && !exists {
-            return self.explain_inner(&inner, (&types, &params), explain.options).await;
+            return self.explain_inner(&inner, &types, &params, explain.options).await;
         }
         let name = self.create_result_table(&create, &types, is_view).await;
         let Some(name) = name.map_err(|error| error.shifted(explain.inner.at))? else { return Ok(Vec::new()) };
@@ -146,7 +154,7 @@ impl Session {
         }
         let options = Options { analyze: create.with_data, ..explain.options };
         let lifted = self.lift_privileges(&name)?;
-        let queries = self.explain_inner(&inner, (&types, &params), options).await?;
+        let queries = self.explain_inner(&inner, &types, &params, options).await?;
         self.set_protection(lifted)?;
         self.finish_result_table(&create, name, is_view).await.map(|()| queries)
     }
@@ -157,14 +165,14 @@ impl Session {
         options: Options,
         began: kv::Instant,
     ) -> SqlResult<Vec<ExplainQuery>> {
-        let mut first_plan = self.come_in(&mut portal, false).await?.plan;
+        let mut first_plan = self.lock_and_plan(&mut portal, false).await?.plan;
         let (plan, planning) = (Arc::clone(&portal.plan), time_since(&self.gateway, began));
         plan.check_privileges()?;
         let reports = match &plan.kind {
             PlanKind::Key(key_plan) => vec![self.explain_key_plan(key_plan, portal, options).await?],
             PlanKind::Query(statement) => {
-                if let Some(moment) = plan.as_of.as_ref().filter(|_| options.analyze) {
-                    Box::pin(self.look_back(moment, &plan)).await?;
+                if let Some(as_of_time) = plan.as_of.as_ref().filter(|_| options.analyze) {
+                    Box::pin(self.begin_past_statement(as_of_time, &plan)).await?;
                 }
                 let parameters = statement.parameters(&portal.params)?;
                 let each = statement
@@ -204,7 +212,8 @@ impl Session {
             running.finish(self)?;
             running.executor
         } else {
-            let plan = plan.map_or_else(|| self.plan_query(query, parameters), |known| Ok(Arc::clone(&known.plan)))?;
+            let plan =
+                plan.map_or_else(|| self.plan_query(query, parameters), |chosen| Ok(Arc::clone(&chosen.plan)))?;
             executor::check_replica_identities(&plan, &self.snapshot())?;
             let (reader, _) = self.guard().block_on(self.reader())??;
             Executor::new(plan, parameters.to_vec(), reader, self.transaction.cumulative.spill.clone(), Demand::All)
@@ -244,9 +253,9 @@ impl Session {
             return Ok(QueryReport { plan, time: Duration::ZERO, trips });
         }
         self.transaction.round_trips = Some(trips.clone());
-        portal.progress = Progress::Running(Box::new(self.start(&mut portal, false).await?));
+        portal.progress = Progress::Running(Box::new(self.start_portal(&mut portal, false).await?));
         let tag = loop {
-            match self.advance(&mut portal, &mut None).await? {
+            match self.advance_portal(&mut portal, &mut None).await? {
                 Some(Step::Rows(_)) => {}
                 Some(Step::Done(tag)) => break tag,
                 _ => return Err(SqlError::internal("an explained statement has ended without a tag")),

@@ -172,7 +172,7 @@ impl Session {
             }
             if self.transaction.enter_fence(locks, &catalog, self.transaction.is_past(), &self.catalog)?
                 == FenceOutcome::Yes
-                || thread::block_on(self.try_enter(locks, &catalog, query.text()))??
+                || thread::block_on(self.try_lock_tables(locks, &catalog, query.text()))??
             {
                 return Ok(true);
             }
@@ -259,8 +259,8 @@ impl Session {
             if !plan.scanned_enums.is_empty() {
                 Box::pin(read_enum_definitions(reader.main(), &plan.scanned_enums)).await?;
             }
-            self.usable(if query.writes { &query.tables } else { &query.locks }, &mut reader).await?;
-            self.usable(&plan.locks, &mut reader).await.map(|()| (reader, filling))
+            self.make_readable(if query.writes { &query.tables } else { &query.locks }, &mut reader).await?;
+            self.make_readable(&plan.locks, &mut reader).await.map(|()| (reader, filling))
         })??;
         let is_outdated = options.reads_latest && self.transaction.isolation(&self.settings)?.keeps_snapshot();
         let reader = if is_outdated { reader.at_fresh_snapshot() } else { reader };

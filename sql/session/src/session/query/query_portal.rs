@@ -227,7 +227,7 @@ impl QueryRows {
 
 impl Portal {
     /// Returns the form of `query` that this portal runs.
-    fn runs<'a>(&self, query: &'a Arc<CachedQuery>) -> &'a Arc<CachedQuery> {
+    fn query_to_run<'a>(&self, query: &'a Arc<CachedQuery>) -> &'a Arc<CachedQuery> {
         if self.cursor.is_some() { query.for_cursor() } else { query }
     }
 
@@ -252,17 +252,18 @@ impl Session {
             })?;
         }
         let options = QueryOptions { demand: portal.planned_demand(), ..QueryOptions::default() };
-        Ok(BoundPlan { plan: Some(self.choose_plan(portal.runs(query), &parameters, &options)?), parameters })
+        Ok(BoundPlan { plan: Some(self.choose_plan(portal.query_to_run(query), &parameters, &options)?), parameters })
     }
 
-    /// Starts a portal's statement. `single` means that it is the whole transaction, and `again` that this is a retry
+    /// Starts a portal's statement. `single` means that it is the whole transaction, and `is_retry` that this is a retry
     /// after a conflict.
-    pub(crate) fn start_portal(
+    pub(crate) fn start_in_executor(
         &mut self,
         statement: &QueryStatement,
         portal: &mut Portal,
         bound: BoundPlan,
-        (single, again): (bool, bool),
+        single: bool,
+        is_retry: bool,
     ) -> SqlResult<RunningStatement> {
         let mut result = RunningStatement::new(self.settings.row_shape(&portal.plan), Tag::Select);
         let mut rows = CursorRows::new(
@@ -290,7 +291,7 @@ impl Session {
                 may_commit: single && statement.tag.is_some(),
                 ..QueryOptions::default()
             };
-            let mut running = self.start_query(portal.runs(query), parameters, options)?;
+            let mut running = self.start_query(portal.query_to_run(query), parameters, options)?;
             if statement.is_streamed() {
                 if is_paged {
                     running.fix_snapshot(self)?;
@@ -299,7 +300,7 @@ impl Session {
                 break;
             }
             let writes = &mut running.executor.state.writes;
-            writes.commit_follows = single && !again && statement.queries.len() == 1;
+            writes.commit_follows = single && !is_retry && statement.queries.len() == 1;
             writes.is_repeatable = writes.commit_follows && self.transaction.is_repeatable(portal);
             let is_main = statement.main == Some(at);
             let keeps = shown == Some(at);

@@ -66,7 +66,7 @@ impl Session {
     }
 
     /// Returns the row locking options of the running statement.
-    pub(crate) fn locking(&mut self, sql: &str) -> SqlResult<RowLocking> {
+    pub(crate) fn row_locking(&mut self, sql: &str) -> SqlResult<RowLocking> {
         let timeout = self.settings.typed.lock_timeout;
         let isolation = self.open(false)?.isolation;
         Ok(RowLocking { isolation, timeout, label: locking::label(sql) })
@@ -102,14 +102,14 @@ impl Session {
 
     /// Starts a portal's statement. `last` means that no statement follows before the Sync or the end of the Query
     /// message. If no transaction is open either, the statement runs as a transaction of its own.
-    pub(crate) async fn start(&mut self, portal: &mut Portal, last: bool) -> SqlResult<RunningStatement> {
+    pub(crate) async fn start_portal(&mut self, portal: &mut Portal, last: bool) -> SqlResult<RunningStatement> {
         if !portal.plan.ends_transaction() && !matches!(portal.plan.kind, PlanKind::Empty) {
             self.transaction.check()?;
         }
         portal.started =
             statement_statistics::are_counted(&self.catalog.current()).then(|| self.gateway.config().clock.now());
         if matches!(portal.plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) {
-            return self.rows(portal, last).await;
+            return self.run_rows_statement(portal, last).await;
         }
         let single = last && matches!(self.transaction.state, State::Idle);
         let has_steps = matches!(portal.plan.kind, PlanKind::CreateAs(_))
@@ -164,17 +164,17 @@ impl Session {
                 PlanKind::Execute(execute) => Box::pin(self.execute_prepared(&execute, portal, single)).await,
                 PlanKind::Control(statement) => match portal.plan.as_of.clone() {
                     None => Box::pin(self.run_control(&statement, single)).await,
-                    Some(moment) => Box::pin(self.command_as_of(&statement, single, &moment)).await,
+                    Some(as_of_time) => Box::pin(self.run_control_as_of(&statement, single, &as_of_time)).await,
                 },
                 PlanKind::Define(tag) => Box::pin(self.schema_change(SchemaStatement::Define(sql, tag), single)).await,
                 PlanKind::CreateAs(create) => {
-                    self.create_as(&create, (&*portal.plan.param_types, &*portal.params), single).await
+                    self.create_as(&create, &*portal.plan.param_types, &*portal.params, single).await
                 }
 
-                PlanKind::Copy(copy) => self.copy(&copy, single).await,
+                PlanKind::Copy(copy) => self.start_copy(&copy, single).await,
                 PlanKind::Declare(declare) => {
                     let types = portal.plan.param_types.clone();
-                    self.declare((&declare, &portal.prepared.sql), types, portal.params.clone(), single)
+                    self.declare_cursor(&declare, &portal.prepared.sql, types, portal.params.clone(), single)
                 }
                 PlanKind::Explain(explain) => self.explain_statement(&explain, portal, single).await,
                 PlanKind::Prepare(prepare) => {
@@ -195,7 +195,7 @@ impl Session {
     /// Runs a utility statement, such as DDL, that a function has issued. Returns the row count in its command tag, or
     /// 0.
     pub async fn run_utility(&mut self, text: &str) -> SqlResult<u64> {
-        let prepared = self.prepare_read(
+        let prepared = self.prepare_classified(
             text.to_owned(),
             crate::session::utility::classify(text, &self.backend.database.name)?,
             Vec::new(),
@@ -215,20 +215,20 @@ impl Session {
     }
 
     /// Runs a query or DML statement. If it is a transaction of its own, it is retried after a conflict.
-    async fn rows(&mut self, portal: &mut Portal, last: bool) -> SqlResult<RunningStatement> {
+    async fn run_rows_statement(&mut self, portal: &mut Portal, last: bool) -> SqlResult<RunningStatement> {
         let single = last && matches!(self.transaction.state, State::Idle);
         let (checkpoint, mut retries, mut pause) = (single.then(|| self.checkpoint()), 0, FIRST_PAUSE);
         loop {
-            let error = match self.attempt(portal, single, retries > 0).await {
+            let error = match self.attempt_rows_statement(portal, single, retries > 0).await {
                 Ok(running) => return Ok(running),
                 Err(error) => self.snapshot().redacted(error),
             };
             let is_stale = std::mem::take(&mut self.transaction.is_speculative) && may_come_from_stale_row(&error);
             let unknown = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
-            let again = self.transaction.may_retry(&error)
+            let may_retry = self.transaction.may_retry(&error)
                 || (unknown && self.gateway.plant().has(Planted::RetryUnknownCommit));
             match &checkpoint {
-                Some(checkpoint) if is_stale || (again && retries < MAX_RETRIES) => self.rewind(checkpoint),
+                Some(checkpoint) if is_stale || (may_retry && retries < MAX_RETRIES) => self.rewind(checkpoint),
                 _ => {
                     self.fail(single);
                     return Err(error);
@@ -249,33 +249,38 @@ impl Session {
         }
     }
 
-    /// Makes one attempt to run a query or DML statement. `again` is true for a retry after a conflict. A retry locks
+    /// Makes one attempt to run a query or DML statement. `is_retry` is true for a retry after a conflict. A retry locks
     /// the rows that it changes.
-    async fn attempt(&mut self, portal: &mut Portal, single: bool, again: bool) -> SqlResult<RunningStatement> {
+    async fn attempt_rows_statement(
+        &mut self,
+        portal: &mut Portal,
+        single: bool,
+        is_retry: bool,
+    ) -> SqlResult<RunningStatement> {
         self.transaction.is_speculative = false;
         self.open(false)?;
         if !self.catalog.holds() {
-            let held = self.catalog.held();
-            guarded(self, held).await?;
+            let lease = self.catalog.held();
+            guarded(self, lease).await?;
         }
-        let bound = self.come_in(portal, single).await?;
+        let bound = self.lock_and_plan(portal, single).await?;
         let plan = Arc::clone(&portal.plan);
-        if let Some(moment) = &plan.as_of {
-            Box::pin(self.look_back(moment, &plan)).await?;
+        if let Some(as_of_time) = &plan.as_of {
+            Box::pin(self.begin_past_statement(as_of_time, &plan)).await?;
         }
         if self.settings.typed.reads_nearest {
-            Box::pin(self.look_nearby(&plan, single)).await?;
+            Box::pin(self.begin_follower_read(&plan, single)).await?;
         }
         let started = match &plan.kind {
             PlanKind::Query(statement) => {
-                let started = self.start_portal(statement, portal, bound, (single, again));
+                let started = self.start_in_executor(statement, portal, bound, single, is_retry);
                 let returned = self.return_sequence_values();
                 started.and_then(|running| returned.map(|()| running))
             }
-            _ => self.start_key_plan(&plan, portal, (single, again)).await,
+            _ => self.start_key_plan(&plan, portal, single, is_retry).await,
         };
         let mut running = match started {
-            Err(error) if plan.may_be_wider(&error) => {
+            Err(error) if plan.needs_executor_after(&error) => {
                 thread::enter().await?;
                 self.start_without_key_plan(portal, error, single)?
             }
@@ -303,43 +308,50 @@ impl Session {
             return Err(SqlError::internal("a key plan was kept"));
         };
         let bound = self.bind_plan(statement, portal)?;
-        self.start_portal(statement, portal, bound, (single, true))
+        self.start_in_executor(statement, portal, bound, single, true)
     }
 
     async fn start_key_plan(
         &mut self,
         plan: &StatementPlan,
         portal: &mut Portal,
-        (single, again): (bool, bool),
+        single: bool,
+        is_retry: bool,
     ) -> SqlResult<RunningStatement> {
         self.admit_plan(plan)?;
-        let newest = single && plan.as_of.is_none() && !self.open(false)?.near;
+        let newest = single && plan.as_of.is_none() && !self.open(false)?.reads_nearest;
         if newest && let Some(running) = self.read_latest(plan, &portal.params).await? {
             return Ok(running);
         }
-        let is_blind = newest && !again && self.is_blind_write(plan)?;
+        let is_blind = newest && !is_retry && self.is_blind_write(plan)?;
         if is_blind || self.open(false)?.explicit {
             self.begin_without_snapshot()?;
         }
         let locking = match &plan.kind {
             // An UPDATE, DELETE or SELECT … FOR UPDATE by key always takes row locks. That costs no extra round trip,
             // because one request both reads and locks a row.
-            PlanKind::Key(key_plan) if key_plan.reads_for_write() => Some(self.locking(&portal.prepared.sql)?),
+            PlanKind::Key(key_plan) if key_plan.reads_for_write() => Some(self.row_locking(&portal.prepared.sql)?),
             // Locking the unique keys reports a duplicate before the violation of an exclusion constraint.
             PlanKind::Key(key_plan) if key_plan.writes() && key_plan.target().table.has_exclusion() => {
-                Some(self.locking(&portal.prepared.sql)?)
+                Some(self.row_locking(&portal.prepared.sql)?)
             }
-            _ if !single || again || plan.linked == ConstraintChecks::Keys => Some(self.locking(&portal.prepared.sql)?),
+            _ if !single || is_retry || plan.constraint_checks == ConstraintChecks::Keys => {
+                Some(self.row_locking(&portal.prepared.sql)?)
+            }
             _ => None,
         };
-        let links = if plan.linked == ConstraintChecks::No { None } else { Some(self.links(&portal.prepared.sql)?) };
-        self.run_plan(plan, &portal.params, (single, is_blind), (locking, links)).await
+        let links = if plan.constraint_checks == ConstraintChecks::No {
+            None
+        } else {
+            Some(self.constraint_state(&portal.prepared.sql)?)
+        };
+        self.run_key_plan(plan, &portal.params, single, is_blind, locking, links).await
     }
 
     /// Returns whether the statement is a write that needs no snapshot, because it reads only rows that it locks.
     fn is_blind_write(&mut self, plan: &StatementPlan) -> SqlResult<bool> {
         let is_by_key = matches!(&plan.kind, PlanKind::Key(key_plan) if key_plan.writes_without_snapshot());
-        Ok(is_by_key && plan.linked == ConstraintChecks::No && !self.open(false)?.isolation.keeps_snapshot())
+        Ok(is_by_key && plan.constraint_checks == ConstraintChecks::No && !self.open(false)?.isolation.keeps_snapshot())
     }
 
     /// Begins the transaction with a prefetched timestamp if one is available, which saves a round trip to PD.
@@ -352,14 +364,14 @@ impl Session {
             && !open.isolation.keeps_snapshot()
             && let Some(txn) = self.gateway.client().begin_with_spare_timestamp()
         {
-            self.begin_with(&txn)?;
+            self.adopt_txn(&txn)?;
         }
         Ok(())
     }
 
     /// Locks the statement's tables, waiting for conflicting locks, and chooses its plan. The plan determines which
     /// partitions are locked.
-    pub(crate) async fn come_in(&mut self, portal: &mut Portal, single: bool) -> SqlResult<BoundPlan> {
+    pub(crate) async fn lock_and_plan(&mut self, portal: &mut Portal, single: bool) -> SqlResult<BoundPlan> {
         // To get a safe snapshot, a DEFERRABLE transaction waits until concurrent writers end. Wait before taking table
         // locks, which could block those writers and cause a deadlock.
         if !portal.plan.tables.is_empty() && self.transaction.open().is_some_and(|open| open.needs_safe_snapshot()) {
@@ -367,7 +379,7 @@ impl Session {
         }
         let mut bound = BoundPlan::default();
         loop {
-            let (catalog, mut entered) = self.enter(portal)?;
+            let (catalog, mut entered) = self.revalidate_and_lock(portal)?;
             if entered == FenceOutcome::Yes
                 && let PlanKind::Query(statement) = portal.plan.kind.clone()
             {
@@ -382,7 +394,7 @@ impl Session {
                     )?;
                 }
             }
-            let wanted = match entered {
+            let (table, mode) = match entered {
                 FenceOutcome::Yes => {
                     if self.transaction.isolation(&self.settings)?.keeps_snapshot() {
                         self.transaction.snapshot_catalog.get_or_insert(catalog);
@@ -398,8 +410,8 @@ impl Session {
             if !single {
                 Box::pin(self.snapshot_before_wait()).await?;
             }
-            let ask = self.settings.lock_request(&portal.prepared.sql);
-            Box::pin(self.wait_for_table(wanted, &ask)).await?;
+            let lock_request = self.settings.lock_request(&portal.prepared.sql);
+            Box::pin(self.wait_for_table(table, mode, &lock_request)).await?;
             if single {
                 // Restart the transaction, so that its snapshot is taken after the wait for the table lock.
                 self.rollback();
@@ -431,7 +443,7 @@ impl Session {
         if self.snapshot_before_wait().await?.is_some() {
             self.transaction.snapshot_catalog = Some(Arc::clone(&catalog));
         }
-        while !self.try_enter(&tables, &catalog, &prepared.sql).await? {
+        while !self.try_lock_tables(&tables, &catalog, &prepared.sql).await? {
             catalog = self.snapshot();
         }
         Ok(())
@@ -439,7 +451,7 @@ impl Session {
 
     /// Revalidates the portal's plan against the current catalog, and tries to lock its tables. Returns that catalog
     /// and the outcome.
-    fn enter(&mut self, portal: &mut Portal) -> SqlResult<(Arc<CatalogSnapshot>, FenceOutcome)> {
+    fn revalidate_and_lock(&mut self, portal: &mut Portal) -> SqlResult<(Arc<CatalogSnapshot>, FenceOutcome)> {
         let catalog = self.snapshot();
         self.revalidate(portal, &catalog)?;
         self.fit_key_plan_to_snapshot(portal, &catalog)?;
@@ -455,12 +467,17 @@ impl Session {
 
     /// Tries to take the table locks of a query or DML statement. Returns `false` if it had to wait or if `catalog` is
     /// out of date. The caller must then resolve the tables again and retry.
-    pub async fn try_enter(&mut self, tables: &[(u32, Mode)], catalog: &CatalogSnapshot, sql: &str) -> SqlResult<bool> {
+    pub async fn try_lock_tables(
+        &mut self,
+        tables: &[(u32, Mode)],
+        catalog: &CatalogSnapshot,
+        sql: &str,
+    ) -> SqlResult<bool> {
         match self.transaction.enter_fence(tables, catalog, self.transaction.is_past(), &self.catalog)? {
             FenceOutcome::Yes => return Ok(true),
             FenceOutcome::Blocked(table, mode) => {
-                let ask = self.settings.lock_request(sql);
-                Box::pin(self.wait_for_table((table, mode), &ask)).await?;
+                let lock_request = self.settings.lock_request(sql);
+                Box::pin(self.wait_for_table(table, mode, &lock_request)).await?;
             }
             FenceOutcome::Stale => {}
         }
@@ -493,21 +510,23 @@ impl Session {
         }
         self.transaction.check_schema_current(&self.catalog)?;
         self.gateway.counters().add(Counter::Scans, key_plan.scanned(), 1);
-        self.end(true);
+        self.reset_after_transaction(true);
         self.transaction.tables.end(None);
-        Ok(Some(few(shape, rows, Tag::Select)))
+        Ok(Some(completed_with_rows(shape, rows, Tag::Select)))
     }
 
-    pub(crate) fn run_plan<'a>(
+    pub(crate) fn run_key_plan<'a>(
         &'a mut self,
         statement: &'a StatementPlan,
         params: &'a [Datum],
-        (single, may_speculate): (bool, bool),
-        (locking, links): (Option<RowLocking>, Option<table::constraint::ConstraintState>),
+        single: bool,
+        may_speculate: bool,
+        locking: Option<RowLocking>,
+        links: Option<table::constraint::ConstraintState>,
     ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             let (mut reader, filling) = self.reader().await?;
-            self.usable(&statement.tables, &mut reader).await?;
+            self.make_readable(&statement.tables, &mut reader).await?;
             let now_us = self.open(false)?.now_us;
             let settings = self.settings_at(now_us);
             let (gateway, backend) = (Arc::clone(&self.gateway), Arc::clone(&self.backend));
@@ -531,12 +550,12 @@ impl Session {
                     self.transaction.is_speculative = may_speculate && work.reader.main().is_speculative();
                     let rows = rows?;
                     let tag = Tag::Fixed(key_tag(key_plan, rows.count));
-                    few(shape, rows, tag)
+                    completed_with_rows(shape, rows, tag)
                 }
                 PlanKind::Key(key_plan) => match guarded(self, std::pin::pin!(keyrun::read(key_plan, &work))).await? {
-                    keyrun::Read::Rows(rows) => few(shape, rows, Tag::Select),
-                    keyrun::Read::Range(range) => stream(shape, Source::Range(range)),
-                    keyrun::Read::Index(index) => stream(shape, Source::Index(index)),
+                    keyrun::Read::Rows(rows) => completed_with_rows(shape, rows, Tag::Select),
+                    keyrun::Read::Range(range) => streaming_from(shape, Source::Range(range)),
+                    keyrun::Read::Index(index) => streaming_from(shape, Source::Index(index)),
                 },
                 _ => return Err(SqlError::internal("a command was run as a statement on rows")),
             };
@@ -548,7 +567,11 @@ impl Session {
 
     /// Returns a portal's next protocol response; `None` if this Execute has no more. `left` is the remaining row
     /// limit.
-    pub(crate) async fn advance(&mut self, portal: &mut Portal, left: &mut Option<u64>) -> SqlResult<Option<Step>> {
+    pub(crate) async fn advance_portal(
+        &mut self,
+        portal: &mut Portal,
+        left: &mut Option<u64>,
+    ) -> SqlResult<Option<Step>> {
         loop {
             let running = match &mut portal.progress {
                 Progress::Running(running) => running,
@@ -581,9 +604,9 @@ impl Session {
             }
             let single = running.single;
             if running.is_drained || matches!(running.source, Source::Nothing) {
-                return self.finish(portal).await.map(Some);
+                return self.finish_portal(portal).await.map(Some);
             }
-            match self.fetch(portal, *left).await {
+            match self.fetch_from_source(portal, *left).await {
                 Ok(Some(step)) => return Ok(Some(step)),
                 Ok(None) => {}
                 Err(error) => {
@@ -596,7 +619,11 @@ impl Session {
     }
 
     /// Fetches more rows from a running portal's source into `ready`. A query computes at most `most` rows.
-    fn fetch<'a>(&'a mut self, portal: &'a mut Portal, most: Option<u64>) -> BoxFuture<'a, SqlResult<Option<Step>>> {
+    fn fetch_from_source<'a>(
+        &'a mut self,
+        portal: &'a mut Portal,
+        most: Option<u64>,
+    ) -> BoxFuture<'a, SqlResult<Option<Step>>> {
         Box::pin(async move {
             let Progress::Running(running) = &mut portal.progress else { return Ok(None) };
             if running.sent >= LONG_SCAN_ROWS && matches!(running.source, Source::Range(_) | Source::Index(_)) {
@@ -643,7 +670,7 @@ impl Session {
     }
 
     /// Completes a statement that has returned all its rows, and returns its final protocol response.
-    async fn finish(&mut self, portal: &mut Portal) -> SqlResult<Step> {
+    async fn finish_portal(&mut self, portal: &mut Portal) -> SqlResult<Step> {
         let Progress::Running(running) = &mut portal.progress else {
             return Err(SqlError::internal("a portal ended twice"));
         };
@@ -680,7 +707,7 @@ fn may_come_from_stale_row(error: &SqlError) -> bool {
     !["08", "40003", "53", "57"].iter().any(|class| error.sqlstate.0.starts_with(class))
 }
 
-pub(crate) fn few(shape: Arc<RowShape>, rows: keyrun::Rows, tag: Tag) -> RunningStatement {
+pub(crate) fn completed_with_rows(shape: Arc<RowShape>, rows: keyrun::Rows, tag: Tag) -> RunningStatement {
     let mut running = RunningStatement::new(Arc::clone(&shape), tag);
     let count = match (shape.types.len(), &running.tag) {
         // A SELECT without columns still returns its rows.
@@ -694,7 +721,7 @@ pub(crate) fn few(shape: Arc<RowShape>, rows: keyrun::Rows, tag: Tag) -> Running
     running
 }
 
-fn stream(shape: Arc<RowShape>, source: Source) -> RunningStatement {
+fn streaming_from(shape: Arc<RowShape>, source: Source) -> RunningStatement {
     RunningStatement { source, ..RunningStatement::new(shape, Tag::Select) }
 }
 

@@ -41,12 +41,12 @@ pub(crate) fn flags_of(name: &str) -> impl Iterator<Item = &'static str> + use<>
 
 /// Returns whether a setting is either on or off.
 pub(crate) fn is_boolean(name: &str) -> bool {
-    DESCRIBED.get(&name.to_lowercase()).is_some_and(|known| known.vartype == "bool")
+    DESCRIBED.get(&name.to_lowercase()).is_some_and(|description| description.vartype == "bool")
 }
 
 /// Returns a setting's `pg_settings.short_desc`.
 pub(crate) fn short_description(name: &str) -> Option<&'static str> {
-    DESCRIBED.get(&name.to_lowercase()).map(|known| known.rest[5].1)
+    DESCRIBED.get(&name.to_lowercase()).map(|description| description.rest[5].1)
 }
 
 /// The units of settings, each with its size in bytes (memory units) or in milliseconds (time units).
@@ -68,12 +68,12 @@ const UNITS: [(&str, f64); 13] = [
 
 /// Converts a value as SHOW prints it into a number in the setting's `unit`: `4MB` is 4096 `kB`.
 pub(crate) fn in_unit(value: &str, unit: &str) -> String {
-    let size = |unit: &str| UNITS.iter().find(|(known, _)| *known == unit).map(|(_, size)| size);
+    let size = |unit: &str| UNITS.iter().find(|(unit_name, _)| *unit_name == unit).map(|(_, size)| size);
     let digits = value.trim_end_matches(|letter: char| letter.is_ascii_alphabetic()).trim_end();
-    let (said, own) = (value[digits.len()..].trim(), size(unit));
-    match (digits.parse::<f64>(), size(said), own) {
-        (Ok(number), Some(said), Some(own)) if !unit.is_empty() && value.len() > digits.len() => {
-            (number * said / own).round().to_string()
+    let (value_unit, setting_unit) = (value[digits.len()..].trim(), size(unit));
+    match (digits.parse::<f64>(), size(value_unit), setting_unit) {
+        (Ok(number), Some(value_unit), Some(setting_unit)) if !unit.is_empty() && value.len() > digits.len() => {
+            (number * value_unit / setting_unit).round().to_string()
         }
         _ => value.to_owned(),
     }
@@ -82,7 +82,7 @@ pub(crate) fn in_unit(value: &str, unit: &str) -> String {
 /// Returns a setting's `pg_settings.context`, which says who may change it and when. Returns an empty string for a
 /// setting that PostgreSQL does not have.
 pub(crate) fn context_of(name: &str) -> &'static str {
-    DESCRIBED.get(&name.to_lowercase()).map_or("", |known| known.rest[0].1)
+    DESCRIBED.get(&name.to_lowercase()).map_or("", |description| description.rest[0].1)
 }
 
 /// The units in which SHOW prints amounts of memory and of time, greatest first.
@@ -91,39 +91,40 @@ const SHOWN_UNITS: [&[&str]; 2] = [&["TB", "GB", "MB", "kB", "B"], &["d", "h", "
 /// Returns a valid number with an optional unit as SHOW prints it: in the greatest unit that divides it. Returns the
 /// value of a setting that is no number as it is. Fails with 22023 for a number outside of the setting's range.
 pub(crate) fn canonical_amount(name: &str, value: &str) -> SqlResult<String> {
-    let known = DESCRIBED.get(&name.to_lowercase()).filter(|known| matches!(known.vartype, "integer" | "real"));
-    let Some(known) = known else { return Ok(value.to_owned()) };
+    let description =
+        DESCRIBED.get(&name.to_lowercase()).filter(|description| matches!(description.vartype, "integer" | "real"));
+    let Some(description) = description else { return Ok(value.to_owned()) };
     let invalid = |message: String| SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message);
-    let size = |unit: &str| UNITS.iter().find(|(own, _)| *own == unit).map_or(1.0, |(_, size)| *size);
-    let family = SHOWN_UNITS.into_iter().find(|units| units.contains(&known.unit.trim_start_matches('8')));
+    let size = |unit: &str| UNITS.iter().find(|(unit_name, _)| *unit_name == unit).map_or(1.0, |(_, size)| *size);
+    let family = SHOWN_UNITS.into_iter().find(|units| units.contains(&description.unit.trim_start_matches('8')));
     let digits = value.trim_end_matches(|letter: char| letter.is_ascii_alphabetic()).trim_end();
     let number = match (digits.parse::<f64>(), value[digits.len()..].trim()) {
         (Ok(number), "") => number,
         (Ok(number), unit) if family.is_some_and(|units| units.contains(&unit)) => {
-            number * size(unit) / size(known.unit)
+            number * size(unit) / size(description.unit)
         }
         _ => return Err(invalid(format!("invalid value for parameter \"{name}\": \"{value}\""))),
     };
-    let number = if known.vartype == "integer" { number.round() } else { number };
-    let (least, most) = (known.rest[2].1, known.rest[3].1);
+    let number = if description.vartype == "integer" { number.round() } else { number };
+    let (least, most) = (description.rest[2].1, description.rest[3].1);
     if least.parse().is_ok_and(|least: f64| number < least) || most.parse().is_ok_and(|most: f64| number > most) {
-        let amount = format!("{number} {}", known.unit);
+        let amount = format!("{number} {}", description.unit);
         let range = format!("the valid range for parameter \"{name}\" ({least} .. {most})");
         return Err(invalid(format!("{} is outside {range}", amount.trim_end())));
     }
     let whole = |unit: &&str| {
-        let count = number * size(known.unit) / size(unit);
+        let count = number * size(description.unit) / size(unit);
         ((count.round() / count - 1.0).abs() <= 1e-8).then(|| format!("{}{unit}", count.round()))
     };
     Ok(match family.filter(|_| number > 0.0) {
-        Some(units) => units.iter().find_map(whole).unwrap_or_else(|| format!("{number}{}", known.unit)),
+        Some(units) => units.iter().find_map(whole).unwrap_or_else(|| format!("{number}{}", description.unit)),
         None => number.to_string(),
     })
 }
 
 /// Adds the values that an enum setting accepts to the error about an invalid one.
 pub(crate) fn with_choices(name: &str, error: SqlError) -> SqlError {
-    match DESCRIBED.get(&name.to_lowercase()).map(|known| known.rest[4].1.trim_matches(['{', '}'])) {
+    match DESCRIBED.get(&name.to_lowercase()).map(|description| description.rest[4].1.trim_matches(['{', '}'])) {
         None | Some("") => error,
         Some(choices) => error.with_hint(format!("Available values: {}.", choices.replace(',', ", "))),
     }

@@ -55,7 +55,7 @@ impl Session {
         for (name, value) in self.gateway.client_access().into_iter().flat_map(ClientAccess::settings) {
             self.settings.put(name, value);
         }
-        self.assign(SESSION_AUTHORIZATION, None, false)?;
+        self.assign_setting(SESSION_AUTHORIZATION, None, false)?;
         let (roles, mut sources) = (self.snapshot().roles().clone(), BTreeMap::new());
         for default in roles.defaults_of(self.backend.role, self.backend.database.id) {
             // No privilege check: it was done when ALTER ROLE or ALTER DATABASE stored this default.
@@ -86,7 +86,7 @@ impl Session {
 
     /// Changes a setting, for SET, RESET and `set_config`. A `value` of `None` resets it. With `local`, the change ends
     /// with the transaction.
-    pub(crate) fn assign(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
+    pub(crate) fn assign_setting(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
         self.check_setting(name, self.settings.actor().user)?;
         let is_configuration = name.eq_ignore_ascii_case(TEXT_SEARCH);
         let configuration = value
@@ -122,7 +122,7 @@ impl Session {
         let changes = match (of_identity, value) {
             (Some(setting), _) => {
                 let identity = self.new_identity(setting, value)?;
-                self.settings.assume(identity, self.snapshot().roles())
+                self.settings.switch_identity(identity, self.snapshot().roles())
             }
             (None, Some(value)) => Vec::from_iter(self.settings.set(name, value)?),
             (None, None) => Vec::from_iter(self.settings.reset(name)?),
@@ -189,7 +189,7 @@ impl Session {
     }
 
     /// Returns whether SET LOCAL can take effect. Outside of a transaction block, raises a warning and returns `false`.
-    pub(crate) fn admits_local(&mut self, single: bool) -> SqlResult<bool> {
+    pub(crate) fn can_set_local(&mut self, single: bool) -> SqlResult<bool> {
         if single {
             let message = "SET LOCAL can only be used in transaction blocks";
             self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
@@ -218,7 +218,7 @@ impl Session {
         let entered = self.settings.enter_frame(&values, user).and_then(|()| {
             identities.into_iter().try_for_each(|(setting, name)| -> SqlResult<()> {
                 let identity = self.new_identity(setting, Some(name))?;
-                self.settings.assume_in_frame(identity, catalog.roles());
+                self.settings.switch_identity_in_frame(identity, catalog.roles());
                 Ok(())
             })
         });

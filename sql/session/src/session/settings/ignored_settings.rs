@@ -78,9 +78,7 @@ enum Form {
 
 /// A setting without effect.
 pub(crate) struct IgnoredSetting {
-    /// The setting's name.
     pub name: &'static str,
-    /// The setting's default value.
     pub default: &'static str,
     form: Form,
 }
@@ -103,7 +101,7 @@ static ALL: LazyLock<Vec<IgnoredSetting>> = LazyLock::new(|| {
         .chain(read(TEXTS, |rest| (rest, Form::Text)))
         .chain(read(SERVER, |rest| (rest, Form::Fixed)))
         .collect();
-    all.sort_by_key(|idle| idle.name);
+    all.sort_by_key(|setting| setting.name);
     all
 });
 
@@ -114,7 +112,7 @@ pub(crate) fn all() -> &'static [IgnoredSetting] {
 
 /// Finds a setting by name, ignoring case.
 pub(crate) fn find(name: &str) -> Option<&'static IgnoredSetting> {
-    ALL.iter().find(|idle| idle.name.eq_ignore_ascii_case(name))
+    ALL.iter().find(|setting| setting.name.eq_ignore_ascii_case(name))
 }
 
 impl IgnoredSetting {
@@ -124,7 +122,7 @@ impl IgnoredSetting {
     }
 
     /// Returns a value as SHOW prints it; `None` if it is invalid for the setting.
-    pub(crate) fn checked(&self, value: &str) -> Option<String> {
+    pub(crate) fn validated(&self, value: &str) -> Option<String> {
         let value = value.trim();
         match &self.form {
             Form::Text | Form::Fixed => Some(value.to_owned()),
@@ -138,8 +136,8 @@ impl IgnoredSetting {
                 let digits = value.trim_end_matches(|letter: char| letter.is_ascii_alphabetic()).trim_end();
                 let unit = &value[digits.len()..];
                 let units = ["", "B", "kB", "MB", "GB", "TB", "us", "ms", "s", "min", "h", "d"];
-                let known = units.contains(&unit.trim()) && digits.parse::<f64>().is_ok_and(f64::is_finite);
-                known.then(|| value.to_owned())
+                let is_valid = units.contains(&unit.trim()) && digits.parse::<f64>().is_ok_and(f64::is_finite);
+                is_valid.then(|| value.to_owned())
             }
         }
     }
@@ -164,7 +162,7 @@ mod tests {
 
     #[test]
     fn values_are_checked() {
-        let value = |name: &str, value: &str| find(name).unwrap().checked(value);
+        let value = |name: &str, value: &str| find(name).unwrap().validated(value);
         assert_eq!(value("enable_seqscan", "FALSE").as_deref(), Some("off"));
         assert_eq!(value("Maintenance_Work_Mem", "1GB").as_deref(), Some("1GB"));
         assert_eq!(value("random_page_cost", "1.1").as_deref(), Some("1.1"));
@@ -172,6 +170,8 @@ mod tests {
         assert_eq!(value("constraint_exclusion", "sometimes"), None);
         assert_eq!(find("max_replication_slots").unwrap().default, replication::slots::MAX_SLOTS.to_string());
         assert_eq!(value("random_page_cost", "cheap"), None);
-        assert!(find("array_nulls").is_none() && all().iter().all(|idle| idle.checked(idle.default).is_some()));
+        assert!(
+            find("array_nulls").is_none() && all().iter().all(|setting| setting.validated(setting.default).is_some())
+        );
     }
 }

@@ -89,7 +89,7 @@ enum Kind {
     Seed,
 }
 
-struct Row {
+struct SettingDefinition {
     name: &'static str,
     default: &'static str,
     kind: Kind,
@@ -101,12 +101,12 @@ const REPLICATION_ROLE: &str = "session_replication_role";
 
 const BOOL: Kind = Kind::OneOf(&["on", "off"]);
 
-const fn row(name: &'static str, default: &'static str, kind: Kind, reported: bool) -> Row {
-    Row { name, default, kind, reported }
+const fn row(name: &'static str, default: &'static str, kind: Kind, reported: bool) -> SettingDefinition {
+    SettingDefinition { name, default, kind, reported }
 }
 
 /// The built-in settings, under PostgreSQL's spelling of their names.
-const ROWS: &[Row] = &[
+const ROWS: &[SettingDefinition] = &[
     row("application_name", "", Kind::Free, true),
     row("client_encoding", "UTF8", Kind::Encoding, true),
     row("DateStyle", "ISO, MDY", Kind::DateStyle, true),
@@ -205,9 +205,9 @@ const IGNORED: [&str; 3] = ["geqo", "jit", "synchronous_commit"];
 
 /// Returns the default of a setting that FlareDB accepts and ignores; `None` for any other name.
 pub(super) fn default_of_ignored(name: &str) -> Option<&'static str> {
-    match place(name).ok()? {
+    match slot_of(name).ok()? {
         SettingSlot::BuiltIn(at) => IGNORED.contains(&ROWS[at].name).then_some(ROWS[at].default),
-        SettingSlot::Ignored(idle) => Some(idle.default),
+        SettingSlot::Ignored(ignored) => Some(ignored.default),
         SettingSlot::Custom(_) => None,
     }
 }
@@ -217,18 +217,18 @@ const VARIABLE_CONFLICT: &str = "plpgsql.variable_conflict";
 
 /// Whether only a superuser may change the setting.
 pub(super) fn needs_superuser(name: &str) -> bool {
-    [TRACE_SAMPLE_RATE, VARIABLE_CONFLICT].iter().any(|own| name.eq_ignore_ascii_case(own))
+    [TRACE_SAMPLE_RATE, VARIABLE_CONFLICT].iter().any(|setting| name.eq_ignore_ascii_case(setting))
         || descriptions::context_of(name).starts_with("superuser")
 }
 
-/// The names of the settings that show the session's [`Identity`]. Only [`Settings::assume`] changes them.
+/// The names of the settings that show the session's [`Identity`]. Only [`Settings::switch_identity`] changes them.
 pub(super) const ROLE: &str = "role";
 pub(super) const SESSION_AUTHORIZATION: &str = "session_authorization";
 const IS_SUPERUSER: &str = "is_superuser";
 
 /// Returns [`ROLE`] or [`SESSION_AUTHORIZATION`] if `name` is a spelling of it.
 pub(super) fn identity_setting(name: &str) -> Option<&'static str> {
-    [ROLE, SESSION_AUTHORIZATION].into_iter().find(|known| known.eq_ignore_ascii_case(name))
+    [ROLE, SESSION_AUTHORIZATION].into_iter().find(|setting| setting.eq_ignore_ascii_case(name))
 }
 
 /// The setting with the schemas in which unqualified names are resolved.
@@ -268,7 +268,6 @@ const INFO: &str = "info";
 const COMMIT_LEVELS: &[&str] = &["local", "remote_write", "remote_apply", "on", "off"];
 const LEVELS: &[&str] = &["read uncommitted", "read committed", "repeatable read", "serializable"];
 
-/// A session's settings.
 #[derive(Clone, Debug)]
 pub struct Settings {
     values: Arc<StoredValues>,
@@ -352,13 +351,13 @@ struct StoredValues {
     rows: Vec<String>,
     /// Whether each of `rows` was set by the session, its client, its role or its database. The others follow ALTER SYSTEM.
     assigned: [bool; ROWS.len()],
-    own: BTreeMap<String, String>,
+    custom: BTreeMap<String, String>,
     identity: Identity,
 }
 
 impl StoredValues {
     fn analysis_key(&self) -> Arc<str> {
-        ANALYSIS_SETTINGS.map(|name| &*self.rows[PLACES[name]]).join("\0").into()
+        ANALYSIS_SETTINGS.map(|name| &*self.rows[POSITIONS[name]]).join("\0").into()
     }
 }
 
@@ -373,34 +372,34 @@ impl Values {
         let new = Arc::make_mut(&mut self.0);
         new.identity = old.identity;
         for name in [SESSION_AUTHORIZATION, ROLE, IS_SUPERUSER] {
-            if let Ok(SettingSlot::BuiltIn(at)) = place(name) {
+            if let Ok(SettingSlot::BuiltIn(at)) = slot_of(name) {
                 new.rows[at].clone_from(&old.rows[at]);
             }
         }
     }
 
     /// Copies one setting's current value from `settings`.
-    pub fn take_over(&mut self, name: &str, settings: &Settings) {
+    pub fn copy_setting(&mut self, name: &str, settings: &Settings) {
         if name.eq_ignore_ascii_case(SESSION_AUTHORIZATION) {
             Arc::make_mut(&mut self.0).identity = settings.identity();
-            self.take_over(ROLE, settings);
+            self.copy_setting(ROLE, settings);
         } else if name.eq_ignore_ascii_case(ROLE) {
             Arc::make_mut(&mut self.0).identity.role = settings.identity().role;
-            self.take_over(IS_SUPERUSER, settings);
+            self.copy_setting(IS_SUPERUSER, settings);
         }
-        let held = Arc::make_mut(&mut self.0);
-        match place(name) {
+        let stored = Arc::make_mut(&mut self.0);
+        match slot_of(name) {
             Ok(SettingSlot::BuiltIn(at)) => {
-                held.rows[at].clone_from(&settings.values.rows[at]);
-                held.assigned[at] = settings.values.assigned[at];
+                stored.rows[at].clone_from(&settings.values.rows[at]);
+                stored.assigned[at] = settings.values.assigned[at];
             }
             Ok(SettingSlot::Custom(name)) => {
-                let value = settings.values.own.get(&name).cloned().unwrap_or_default();
-                held.own.insert(name, value);
+                let value = settings.values.custom.get(&name).cloned().unwrap_or_default();
+                stored.custom.insert(name, value);
             }
-            Ok(SettingSlot::Ignored(idle)) => {
-                let value = settings.values.own.get(idle.name).map_or(idle.default, String::as_str);
-                held.own.insert(idle.name.to_owned(), value.to_owned());
+            Ok(SettingSlot::Ignored(ignored)) => {
+                let value = settings.values.custom.get(ignored.name).map_or(ignored.default, String::as_str);
+                stored.custom.insert(ignored.name.to_owned(), value.to_owned());
             }
             Err(_) => {}
         }
@@ -417,19 +416,19 @@ enum SettingSlot {
     Ignored(&'static IgnoredSetting),
 }
 
-static PLACES: LazyLock<HashMap<&'static str, usize>> =
+static POSITIONS: LazyLock<HashMap<&'static str, usize>> =
     LazyLock::new(|| ROWS.iter().enumerate().map(|(at, row)| (row.name, at)).collect());
 
-fn place(name: &str) -> SqlResult<SettingSlot> {
+fn slot_of(name: &str) -> SqlResult<SettingSlot> {
     // `SET TIME ZONE` and old clients spell this name differently.
     let name = if name.eq_ignore_ascii_case("timezone") { "TimeZone" } else { name };
     // Try a hash lookup of the exact spelling before the case-insensitive search. Internal lookups are frequent.
-    let at = PLACES.get(name).copied();
+    let at = POSITIONS.get(name).copied();
     if let Some(at) = at.or_else(|| ROWS.iter().position(|row| row.name.eq_ignore_ascii_case(name))) {
         return Ok(SettingSlot::BuiltIn(at));
     }
-    if let Some(idle) = ignored_settings::find(name) {
-        return Ok(SettingSlot::Ignored(idle));
+    if let Some(ignored) = ignored_settings::find(name) {
+        return Ok(SettingSlot::Ignored(ignored));
     }
     let lower = name.to_lowercase();
     if is_custom_name(&lower) && !lower.starts_with("flaredb.") {
@@ -444,11 +443,11 @@ fn place(name: &str) -> SqlResult<SettingSlot> {
 
 impl Default for Settings {
     fn default() -> Self {
-        let default = |name: &str| ROWS[PLACES[name]].default;
+        let default = |name: &str| ROWS[POSITIONS[name]].default;
         let values = Arc::new(StoredValues {
             rows: ROWS.iter().map(|row| row.default.to_owned()).collect(),
             assigned: [false; ROWS.len()],
-            own: BTreeMap::new(),
+            custom: BTreeMap::new(),
             identity: Identity { session_user: POSTGRES_OID, role: None },
         });
         let path = Arc::new(["$user".to_owned(), "public".to_owned()]);
@@ -516,7 +515,7 @@ impl Settings {
         SessionRoles { user, session_user, row_security: self.typed.row_security, replica: self.typed.replica }
     }
     /// Switches to an identity that the caller has checked. Returns the changes to report to the client.
-    pub(super) fn assume(&mut self, identity: Identity, roles: &Roles) -> Vec<(String, String)> {
+    pub(super) fn switch_identity(&mut self, identity: Identity, roles: &Roles) -> Vec<(String, String)> {
         Arc::make_mut(&mut self.values).identity = identity;
         let is_superuser = roles.is_superuser(identity.role.unwrap_or(identity.session_user));
         let shown = [
@@ -524,7 +523,7 @@ impl Settings {
             (ROLE, identity.role.map_or_else(|| "none".to_owned(), |role| roles.name_of(role))),
             (IS_SUPERUSER, if is_superuser { "on" } else { "off" }.to_owned()),
         ];
-        shown.into_iter().filter_map(|(name, value)| self.store(PLACES[name], value)).collect()
+        shown.into_iter().filter_map(|(name, value)| self.store(POSITIONS[name], value)).collect()
     }
     /// Makes the innermost frame a security-restricted operation.
     pub(super) fn restrict(&mut self) {
@@ -541,22 +540,22 @@ impl Settings {
     /// Applies a function's SET clauses and SECURITY DEFINER user. Even after an error, the caller must undo them with
     /// `leave_frames`.
     pub(super) fn enter_frame(&mut self, settings: &[(&str, String)], user: Option<(u32, String)>) -> SqlResult<()> {
-        let own_value = |name: &str| match place(name) {
+        let own_value = |name: &str| match slot_of(name) {
             Ok(SettingSlot::BuiltIn(at)) if !self.values.assigned[at] => None,
             _ => Some(self.show(name).unwrap_or_default().to_owned()),
         };
         let outer = settings.iter().map(|(name, _)| ((*name).to_owned(), own_value(name)));
         let outer = outer.collect();
         self.frames.push(Frame { user, outer, outer_roles: None, is_restricted: false });
-        self.name_users();
+        self.update_user_names();
         settings.iter().try_for_each(|(name, value)| self.set(name, value).map(drop))
     }
-    /// Like `assume`, until the innermost running function returns.
-    pub(super) fn assume_in_frame(&mut self, identity: Identity, roles: &Roles) {
+    /// Like `switch_identity`, until the innermost running function returns.
+    pub(super) fn switch_identity_in_frame(&mut self, identity: Identity, roles: &Roles) {
         if let Some(frame) = self.frames.last_mut() {
             frame.outer_roles.get_or_insert_with(|| Arc::clone(&self.values));
         }
-        self.assume(identity, roles);
+        self.switch_identity(identity, roles);
     }
     /// Undoes the SET clauses and SECURITY DEFINER users of nested function calls, innermost first, until only `depth`
     /// frames remain.
@@ -574,23 +573,23 @@ impl Settings {
             }
             if let Some(outer) = frame.outer_roles {
                 Arc::make_mut(&mut self.values).identity = outer.identity;
-                for at in [SESSION_AUTHORIZATION, ROLE, IS_SUPERUSER].map(|name| PLACES[name]) {
+                for at in [SESSION_AUTHORIZATION, ROLE, IS_SUPERUSER].map(|name| POSITIONS[name]) {
                     self.store(at, outer.rows[at].clone());
                 }
             }
-            self.name_users();
+            self.update_user_names();
         }
     }
     /// Lets a setting's current value outlast the SET clauses of the running functions, as SET without LOCAL does.
     pub(super) fn keep_after_frames(&mut self, name: &str) {
         for frame in &mut self.frames {
-            frame.outer.retain(|(own, _)| !own.eq_ignore_ascii_case(name));
+            frame.outer.retain(|(saved_name, _)| !saved_name.eq_ignore_ascii_case(name));
             frame.outer_roles.take_if(|_| identity_setting(name).is_some());
         }
     }
 
-    fn name_users(&mut self) {
-        let [session, role] = [SESSION_AUTHORIZATION, ROLE].map(|name| self.values.rows[PLACES[name]].as_str());
+    fn update_user_names(&mut self) {
+        let [session, role] = [SESSION_AUTHORIZATION, ROLE].map(|name| self.values.rows[POSITIONS[name]].as_str());
         let current = self.definer().map_or(if role == "none" { session } else { role }, |(_, name)| name);
         self.format.user = pg::User { current: current.into(), session: session.into(), ..Default::default() };
     }
@@ -601,39 +600,41 @@ impl Settings {
     }
     /// Returns a setting's name as SHOW's column header spells it: `DateStyle` for `datestyle`.
     pub(super) fn spelling(&self, name: &str) -> String {
-        match place(name) {
+        match slot_of(name) {
             Ok(SettingSlot::BuiltIn(at)) => ROWS[at].name.to_owned(),
-            Ok(SettingSlot::Ignored(idle)) => idle.name.to_owned(),
+            Ok(SettingSlot::Ignored(ignored)) => ignored.name.to_owned(),
             Ok(SettingSlot::Custom(key)) => self.spellings.get(&key).cloned().unwrap_or(key),
             Err(_) => name.to_lowercase(),
         }
     }
     /// Stores the value of the custom setting `key`. A new one keeps the spelling of `name` for the whole session.
     fn store_custom(&mut self, key: String, name: &str, value: String) {
-        if name != key && !self.values.own.contains_key(&key) && pg::extensions::default_setting(&key).is_none() {
+        if name != key && !self.values.custom.contains_key(&key) && pg::extensions::default_setting(&key).is_none() {
             Arc::make_mut(&mut self.spellings).insert(key.clone(), pg::settings::folded_name(name));
         }
-        Arc::make_mut(&mut self.values).own.insert(key, value);
-        self.tell_extensions();
+        Arc::make_mut(&mut self.values).custom.insert(key, value);
+        self.share_custom_settings();
     }
     /// Returns a setting's value as SHOW prints it. Fails with 42704 for an unknown setting.
     pub fn show(&self, name: &str) -> SqlResult<&str> {
-        match place(name)? {
+        match slot_of(name)? {
             SettingSlot::BuiltIn(at) => Ok(&self.values.rows[at]),
-            SettingSlot::Custom(own) => {
-                let said = self.values.own.get(&own).map(String::as_str);
-                said.or_else(|| pg::extensions::default_setting(&own)).ok_or_else(|| unrecognized(name))
+            SettingSlot::Custom(key) => {
+                let value = self.values.custom.get(&key).map(String::as_str);
+                value.or_else(|| pg::extensions::default_setting(&key)).ok_or_else(|| unrecognized(name))
             }
-            SettingSlot::Ignored(idle) => Ok(self.values.own.get(idle.name).map_or(idle.default, String::as_str)),
+            SettingSlot::Ignored(ignored) => {
+                Ok(self.values.custom.get(ignored.name).map_or(ignored.default, String::as_str))
+            }
         }
     }
     /// Returns the settings for SHOW ALL. As in PostgreSQL, custom settings are omitted, but not those of extensions.
     pub fn all(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let rows = ROWS.iter().zip(&self.values.rows).map(|(row, value)| (row.name, value.as_str()));
-        let idle = |idle: &'static IgnoredSetting| {
-            (idle.name, self.values.own.get(idle.name).map_or(idle.default, String::as_str))
+        let ignored = |ignored: &'static IgnoredSetting| {
+            (ignored.name, self.values.custom.get(ignored.name).map_or(ignored.default, String::as_str))
         };
-        let mut all: Vec<_> = rows.chain(ignored_settings::all().iter().map(idle)).collect();
+        let mut all: Vec<_> = rows.chain(ignored_settings::all().iter().map(ignored)).collect();
         all.extend(pg::extensions::settings().map(|(name, default)| (name, self.show(name).unwrap_or(default))));
         all.retain(|(name, _)| !flags_of(name).any(|flag| flag == "NO_SHOW_ALL"));
         all.sort_by_key(|(name, _)| name.to_lowercase());
@@ -654,17 +655,17 @@ impl Settings {
     pub(super) fn reserve_plpgsql(&mut self) -> Vec<String> {
         self.reserves_plpgsql = true;
         let unknown =
-            Vec::from_iter(self.values.own.keys().filter(|name| check_custom_name(name, true).is_err()).cloned());
-        Arc::make_mut(&mut self.values).own.retain(|name, _| !unknown.contains(name));
-        self.tell_extensions();
+            Vec::from_iter(self.values.custom.keys().filter(|name| check_custom_name(name, true).is_err()).cloned());
+        Arc::make_mut(&mut self.values).custom.retain(|name, _| !unknown.contains(name));
+        self.share_custom_settings();
         unknown
     }
     /// Runs SET. Returns the change if ParameterStatus reports this setting. Fails with 42704, 42602, 22023 or 55P02.
     pub fn set(&mut self, name: &str, value: &str) -> SqlResult<Option<(String, String)>> {
         check_custom_name(name, self.reserves_plpgsql)?;
-        match place(name)? {
+        match slot_of(name)? {
             SettingSlot::BuiltIn(at) => {
-                let value = self.checked(&ROWS[at], value)?;
+                let value = self.validated(&ROWS[at], value)?;
                 if !self.values.assigned[at] {
                     Arc::make_mut(&mut self.values).assigned[at] = true;
                 }
@@ -677,7 +678,7 @@ impl Settings {
                 Ok(None)
             }
             SettingSlot::Custom(key) => {
-                if self.values.own.len() >= MAX_CUSTOM && !self.values.own.contains_key(&key) {
+                if self.values.custom.len() >= MAX_CUSTOM && !self.values.custom.contains_key(&key) {
                     let message = format!("a session has at most {MAX_CUSTOM} settings of its own");
                     return Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
                 }
@@ -691,39 +692,40 @@ impl Settings {
                 self.store_custom(key, name, value.to_owned());
                 Ok(None)
             }
-            SettingSlot::Ignored(idle) if idle.is_fixed() => Err(unchangeable(idle.name)),
-            SettingSlot::Ignored(idle) => {
-                let value = idle.checked(value).ok_or_else(|| with_choices(idle.name, invalid(idle.name, value)))?;
-                let value = canonical_amount(idle.name, &value)?;
-                Arc::make_mut(&mut self.values).own.insert(idle.name.to_owned(), value);
-                self.tell_extensions();
+            SettingSlot::Ignored(ignored) if ignored.is_fixed() => Err(unchangeable(ignored.name)),
+            SettingSlot::Ignored(ignored) => {
+                let value =
+                    ignored.validated(value).ok_or_else(|| with_choices(ignored.name, invalid(ignored.name, value)))?;
+                let value = canonical_amount(ignored.name, &value)?;
+                Arc::make_mut(&mut self.values).custom.insert(ignored.name.to_owned(), value);
+                self.share_custom_settings();
                 Ok(None)
             }
         }
     }
     /// Overwrites a built-in setting without validation, with a value that comes from the node or the transaction.
     pub(super) fn put(&mut self, name: &str, value: String) {
-        if let Ok(SettingSlot::BuiltIn(at)) = place(name) {
+        if let Ok(SettingSlot::BuiltIn(at)) = slot_of(name) {
             Arc::make_mut(&mut self.values).rows[at] = value;
         }
     }
     /// Runs RESET, which restores the session's initial value. Returns the change to report, if any.
     pub fn reset(&mut self, name: &str) -> SqlResult<Option<(String, String)>> {
         check_custom_name(name, self.reserves_plpgsql)?;
-        match place(name)? {
+        match slot_of(name)? {
             SettingSlot::BuiltIn(at) if ROWS[at].kind == Kind::Fixed => Err(unchangeable(ROWS[at].name)),
-            SettingSlot::Ignored(idle) if idle.is_fixed() => Err(unchangeable(idle.name)),
+            SettingSlot::Ignored(ignored) if ignored.is_fixed() => Err(unchangeable(ignored.name)),
             SettingSlot::BuiltIn(at) => Ok(self.store_from(&Arc::clone(&self.start), at)),
             SettingSlot::Custom(key) => {
-                let value = self.start.own.get(&key).cloned();
+                let value = self.start.custom.get(&key).cloned();
                 let value = value.or_else(|| pg::extensions::default_setting(&key).map(str::to_owned));
                 self.store_custom(key, name, value.unwrap_or_default());
                 Ok(None)
             }
-            SettingSlot::Ignored(idle) => {
-                let value = self.start.own.get(idle.name).map_or(idle.default, String::as_str).to_owned();
-                Arc::make_mut(&mut self.values).own.insert(idle.name.to_owned(), value);
-                self.tell_extensions();
+            SettingSlot::Ignored(ignored) => {
+                let value = self.start.custom.get(ignored.name).map_or(ignored.default, String::as_str).to_owned();
+                Arc::make_mut(&mut self.values).custom.insert(ignored.name.to_owned(), value);
+                self.share_custom_settings();
                 Ok(None)
             }
         }
@@ -731,7 +733,7 @@ impl Settings {
     /// Runs RESET ALL, which keeps the session's user and role. Returns the changes to report.
     pub fn reset_all(&mut self) -> Vec<(String, String)> {
         let mut start = Values(Arc::clone(&self.start));
-        start.take_over(SESSION_AUTHORIZATION, self);
+        start.copy_setting(SESSION_AUTHORIZATION, self);
         self.restore(&start)
     }
     /// Returns a snapshot of all values, for [`Settings::restore`].
@@ -744,21 +746,21 @@ impl Settings {
         if Arc::ptr_eq(&values.0, &self.values) {
             return Vec::new();
         }
-        let held = Arc::make_mut(&mut self.values);
-        held.identity = values.0.identity;
-        for (name, value) in &mut held.own {
-            let default = ignored_settings::find(name).map(|idle| idle.default);
+        let stored = Arc::make_mut(&mut self.values);
+        stored.identity = values.0.identity;
+        for (name, value) in &mut stored.custom {
+            let default = ignored_settings::find(name).map(|ignored| ignored.default);
             let default = default.or_else(|| pg::extensions::default_setting(name)).unwrap_or_default();
-            *value = values.0.own.get(name).map_or(default, String::as_str).to_owned();
+            *value = values.0.custom.get(name).map_or(default, String::as_str).to_owned();
         }
-        self.tell_extensions();
+        self.share_custom_settings();
         self.store_all(&values.0)
     }
     /// Removes the custom settings that `values` lacks. A rollback only empties them.
     pub(super) fn remove_newer_than(&mut self, values: &Values) {
-        if self.values.own.len() > values.0.own.len() {
-            Arc::make_mut(&mut self.values).own.retain(|name, _| values.0.own.contains_key(name));
-            self.tell_extensions();
+        if self.values.custom.len() > values.0.custom.len() {
+            Arc::make_mut(&mut self.values).custom.retain(|name, _| values.0.custom.contains_key(name));
+            self.share_custom_settings();
         }
     }
     /// Returns the schema names in `search_path`, including those of schemas that do not exist.
@@ -771,9 +773,9 @@ impl Settings {
     }
 
     /// Returns whether `client_min_messages` lets a message of this severity through.
-    pub fn shows(&self, severity: Severity) -> bool {
+    pub fn shows_severity(&self, severity: Severity) -> bool {
         let least = self.show("client_min_messages").ok().map(|least| if least == INFO { "notice" } else { least });
-        let least = least.and_then(|least| MESSAGES.iter().position(|known| *known == least));
+        let least = least.and_then(|least| MESSAGES.iter().position(|level| *level == least));
         let place = match severity {
             Severity::Debug => "debug1",
             Severity::Log => "log",
@@ -781,14 +783,15 @@ impl Settings {
             Severity::Warning => "warning",
             Severity::Info | Severity::Error | Severity::Fatal => return true,
         };
-        least <= MESSAGES.iter().position(|known| *known == place)
+        least <= MESSAGES.iter().position(|level| *level == place)
     }
 
     /// Copies the custom settings (those with a dot, like `app.user`) and those of XML into `format`, so that functions
     /// without access to the session can read them.
-    fn tell_extensions(&mut self) {
-        let mut all = self.values.own.clone();
-        let of_xml = ["xmlbinary", "xmloption"].map(|name| (&ROWS[PLACES[name]], &self.values.rows[PLACES[name]]));
+    fn share_custom_settings(&mut self) {
+        let mut all = self.values.custom.clone();
+        let of_xml =
+            ["xmlbinary", "xmloption"].map(|name| (&ROWS[POSITIONS[name]], &self.values.rows[POSITIONS[name]]));
         let changed = of_xml.into_iter().filter(|(row, value)| row.default != value.as_str());
         all.extend(changed.map(|(row, value)| (row.name.to_owned(), value.clone())));
         if all != *self.format.extensions {
@@ -799,8 +802,8 @@ impl Settings {
 
     /// Shows the locale of the database in `lc_collate` and `lc_ctype`.
     pub(super) fn set_locale(&mut self, locale: pg::collation::DatabaseLocale) {
-        self.store(PLACES["lc_collate"], locale.collate);
-        self.store(PLACES["lc_ctype"], locale.ctype);
+        self.store(POSITIONS["lc_collate"], locale.collate);
+        self.store(POSITIONS["lc_ctype"], locale.ctype);
     }
 
     fn store(&mut self, at: usize, value: String) -> Option<(String, String)> {
@@ -816,7 +819,7 @@ impl Settings {
         match ROWS[at].name {
             "TimeZone" => self.format.time_zone = pg::Zone::named(value).unwrap_or_else(pg::Zone::utc),
             SEARCH_PATH => self.path = oids::split_list(value).into(),
-            ROLE | SESSION_AUTHORIZATION => self.name_users(),
+            ROLE | SESSION_AUTHORIZATION => self.update_user_names(),
             REPLICATION_ROLE => self.typed.replica = value == "replica",
             "row_security" => self.typed.row_security = value == "on",
             "client_encoding" => {
@@ -850,21 +853,21 @@ impl Settings {
             "DateStyle" => self.format.date_format = date_format(value),
             "IntervalStyle" => self.format.interval_style = interval_style(value),
             TEXT_SEARCH => self.format.text_search = value.as_str().into(),
-            "xmlbinary" | "xmloption" => self.tell_extensions(),
+            "xmlbinary" | "xmloption" => self.share_custom_settings(),
             "bytea_output" => self.format.bytea_escape = value == "escape",
             "extra_float_digits" => self.format.extra_float_digits = value.parse().unwrap_or(1),
             name if log_settings::NAMES.contains(&name) => {
-                self.typed.log = LogSettings::parse(|name| self.values.rows[PLACES[name]].as_str());
+                self.typed.log = LogSettings::parse(|name| self.values.rows[POSITIONS[name]].as_str());
             }
             name if connection_settings::NAMES.contains(&name) => {
-                self.connection = ConnectionSettings::parse(|name| self.values.rows[PLACES[name]].as_str());
+                self.connection = ConnectionSettings::parse(|name| self.values.rows[POSITIONS[name]].as_str());
             }
             _ => {}
         }
         ROWS[at].reported.then(|| (ROWS[at].name.to_owned(), value.clone()))
     }
 
-    fn checked(&self, row: &Row, value: &str) -> SqlResult<String> {
+    fn validated(&self, row: &SettingDefinition, value: &str) -> SqlResult<String> {
         let invalid = || invalid(row.name, value);
         Ok(match row.kind {
             Kind::Fixed => return Err(unchangeable(row.name)),
@@ -916,13 +919,13 @@ impl Settings {
                 shown_duration(duration(value).ok_or_else(invalid)?)
             }
             Kind::SocketOption => {
-                let unit = DESCRIBED.get(row.name).map_or("", |known| known.unit);
+                let unit = DESCRIBED.get(row.name).map_or("", |description| description.unit);
                 let number = in_unit(&canonical_amount(row.name, value.trim())?, unit);
                 if number.trim_start_matches('-') == "0" { row.default.to_owned() } else { number }
             }
             Kind::BytesOrUnlimited => log_settings::shown_bytes(log_settings::byte_count(value).ok_or_else(invalid)?),
             Kind::Fraction => check_threshold(row.name, value).map(|()| value.trim().to_owned())?,
-            Kind::TimeZone => time_zone::kept(value)?,
+            Kind::TimeZone => time_zone::canonical_name(value)?,
             Kind::Encoding => pg::Encoding::named(value)?.ok_or_else(invalid)?.name().to_owned(),
             Kind::SearchPath if oids::is_list(value) => value.to_owned(),
             Kind::SearchPath => return Err(invalid().with_detail("List syntax is invalid.")),

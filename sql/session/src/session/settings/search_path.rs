@@ -16,21 +16,21 @@ use crate::session::Session;
 
 /// Maximum number of catalog snapshots that a session caches, one for each combination of user and search path. A
 /// session switches between a few through SET ROLE, SECURITY DEFINER and functions' SET clauses.
-const MAX_SEEN: usize = 4;
+const MAX_VIEWS: usize = 4;
 
 /// The session's cached views of the catalog, one for each user and search path, the most recently used first.
 #[derive(Default)]
-pub(crate) struct View(Mutex<Vec<CachedView>>);
+pub(crate) struct CatalogViews(Mutex<Vec<CachedView>>);
 
 struct CachedView {
     catalog: Arc<CatalogSnapshot>,
     path: Arc<[String]>,
     session: (SessionRoles, bool, Option<u64>),
-    seen: Arc<CatalogSnapshot>,
+    view: Arc<CatalogSnapshot>,
     /// The effective search path: those schemas of the `search_path` setting that exist and that the user may use.
     schemas: Arc<[String]>,
     /// The cached session state for evaluating expressions, and the `Settings::generation` that it was built at.
-    facts: Option<(u64, Arc<pg::SessionSnapshot>)>,
+    session_snapshot: Option<(u64, Arc<pg::SessionSnapshot>)>,
 }
 
 impl Session {
@@ -41,7 +41,7 @@ impl Session {
 
     /// Returns the session's effective search path and user. The temporary schema is included once the session has
     /// temporary objects, or if `creating` is set because the statement may create one.
-    pub(crate) fn searched(&self, catalog: &CatalogSnapshot, creating: bool) -> SearchPathAndRole {
+    pub(crate) fn search_path_and_role(&self, catalog: &CatalogSnapshot, creating: bool) -> SearchPathAndRole {
         let actor = self.settings.actor();
         let user = catalog.roles().name_of(actor.user);
         let (mut path, mut temporary_at, mut builtins_at) = (Vec::new(), 0, None);
@@ -82,57 +82,68 @@ impl Session {
 
     /// Returns the session's format settings with its effective search path, and with `now_us` as the current time.
     pub(crate) fn settings_at(&self, now_us: i64) -> FormatSettings {
-        // `snapshot` is called for its side effect: it makes the current search path the first entry of `self.view`.
+        // `snapshot` is called for its side effect: it makes the current search path the first entry of `self.catalog_views`.
         self.snapshot();
-        let search_path = self.view.0.lock().first().map(|known| Arc::clone(&known.schemas));
+        let search_path = self.catalog_views.0.lock().first().map(|cached| Arc::clone(&cached.schemas));
         FormatSettings { now_us, search_path, ..self.settings.format.clone() }
     }
 
     /// Returns the session state for analysing and evaluating SQL: the user, search path, settings and current time.
-    pub(crate) fn facts(&self) -> pg::SessionSnapshot {
-        self.facts_in(self.snapshot())
+    pub(crate) fn session_snapshot(&self) -> pg::SessionSnapshot {
+        self.session_snapshot_in(self.snapshot())
     }
 
-    /// Returns the session state for analysis and evaluation, like [`Self::facts`], but with the search path and the
+    /// Returns the session state for analysis and evaluation, like [`Self::session_snapshot`], but with the search path and the
     /// user of `catalog`.
-    pub(crate) fn facts_in(&self, catalog: Arc<CatalogSnapshot>) -> pg::SessionSnapshot {
+    pub(crate) fn session_snapshot_in(&self, catalog: Arc<CatalogSnapshot>) -> pg::SessionSnapshot {
         let (schemas, user) = (pg::authority::Authority::schemas(&*catalog), pg::User::of(catalog));
         let (database, pid) = (self.backend.database.name.clone(), self.backend.pid as i32);
         pg::SessionSnapshot { schemas, user, database, pid, ..values::facts(&self.settings.format, self.now_us()) }
     }
 
-    /// Returns a cached [`Self::facts`], the session state for analysis and evaluation. It is rebuilt only after the
+    /// Returns a cached [`Self::session_snapshot`], the session state for analysis and evaluation. It is rebuilt only after the
     /// catalog or a setting has changed.
-    pub fn shared_facts(&self) -> Arc<pg::SessionSnapshot> {
+    pub fn shared_session_snapshot(&self) -> Arc<pg::SessionSnapshot> {
         let (catalog, generation, start) = (self.snapshot(), self.settings.generation, values::to_epoch(self.now_us()));
-        let mut view = self.view.0.lock();
-        let Some(CachedView { facts, .. }) = view.first_mut() else { return Arc::new(self.facts_in(catalog)) };
-        facts.take_if(|(known, _)| *known != generation);
-        let (_, facts) = facts.get_or_insert_with(|| (generation, Arc::new(self.facts_in(catalog))));
-        if facts.transaction_start != start {
-            Arc::make_mut(facts).transaction_start = start;
+        let mut views = self.catalog_views.0.lock();
+        let Some(CachedView { session_snapshot, .. }) = views.first_mut() else {
+            return Arc::new(self.session_snapshot_in(catalog));
+        };
+        session_snapshot.take_if(|(cached_generation, _)| *cached_generation != generation);
+        let (_, session_snapshot) =
+            session_snapshot.get_or_insert_with(|| (generation, Arc::new(self.session_snapshot_in(catalog))));
+        if session_snapshot.transaction_start != start {
+            Arc::make_mut(session_snapshot).transaction_start = start;
         }
-        Arc::clone(facts)
+        Arc::clone(session_snapshot)
     }
 
-    pub(crate) fn seen(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
+    pub(crate) fn catalog_view(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
         let older = self.transaction.older_catalog(&catalog).map(|older| older.version);
         let (path, session) = (self.settings.path(), (self.settings.actor(), self.has_temporary, older));
-        let mut view = self.view.0.lock();
-        view.retain(|known| Arc::ptr_eq(&known.catalog, &catalog));
-        let is_same =
-            |known: &CachedView| known.session == session && (Arc::ptr_eq(&known.path, path) || known.path == *path);
-        if let Some(at) = view.iter().position(is_same) {
-            view[..=at].rotate_right(1);
-            return Arc::clone(&view[0].seen);
+        let mut views = self.catalog_views.0.lock();
+        views.retain(|cached| Arc::ptr_eq(&cached.catalog, &catalog));
+        let is_same = |cached: &CachedView| {
+            cached.session == session && (Arc::ptr_eq(&cached.path, path) || cached.path == *path)
+        };
+        if let Some(at) = views.iter().position(is_same) {
+            views[..=at].rotate_right(1);
+            return Arc::clone(&views[0].view);
         }
-        view.truncate(MAX_SEEN - 1);
-        let seen = self.gateway.seen_catalogs().of(&catalog, self.searched(&catalog, false));
-        let schemas = pg::authority::Authority::schemas(&*seen).into();
-        view.insert(
+        views.truncate(MAX_VIEWS - 1);
+        let view = self.gateway.seen_catalogs().of(&catalog, self.search_path_and_role(&catalog, false));
+        let schemas = pg::authority::Authority::schemas(&*view).into();
+        views.insert(
             0,
-            CachedView { facts: None, schemas, catalog, path: Arc::clone(path), session, seen: Arc::clone(&seen) },
+            CachedView {
+                session_snapshot: None,
+                schemas,
+                catalog,
+                path: Arc::clone(path),
+                session,
+                view: Arc::clone(&view),
+            },
         );
-        seen
+        view
     }
 }

@@ -11,11 +11,12 @@ use proto::version::Feature;
 use replication::slots::KEEP_TIME;
 
 use super::{
-    IGNORED, Kind, ROWS, Row, SettingSlot, Settings, StoredValues, log_settings, place, values::duration_or_off,
+    IGNORED, Kind, ROWS, SettingDefinition, SettingSlot, Settings, StoredValues, log_settings, slot_of,
+    values::duration_or_off,
 };
 use crate::session::functions::is_transaction_mode;
 
-impl Row {
+impl SettingDefinition {
     /// Returns whether ALTER SYSTEM can change the setting. It cannot change those that are read-only or have no effect,
     /// nor those that belong to one transaction or to one client's byte stream.
     fn is_system_wide(&self) -> bool {
@@ -36,7 +37,7 @@ impl SystemAssignment {
     /// Fails with 42704 for an unknown setting, with 0A000 for one that ALTER SYSTEM cannot change, and with 22023 for an
     /// invalid value.
     pub fn new(name: &str, value: Option<&str>) -> SqlResult<Self> {
-        let row = match place(name)? {
+        let row = match slot_of(name)? {
             SettingSlot::BuiltIn(at) if ROWS[at].is_system_wide() => &ROWS[at],
             _ => {
                 let others = placement::PARAMETERS.join(", ");
@@ -47,7 +48,7 @@ impl SystemAssignment {
         };
         let checked = |value: &str| match row.name {
             KEEP_TIME => duration_or_off(row.name, value),
-            _ => Settings::default().checked(row, value),
+            _ => Settings::default().validated(row, value),
         };
         Ok(SystemAssignment { name: row.name, value: value.map(checked).transpose()? })
     }
@@ -92,7 +93,7 @@ impl Settings {
 
     /// Makes a built-in setting follow ALTER SYSTEM again.
     pub(super) fn inherit(&mut self, name: &str) {
-        let Ok(SettingSlot::BuiltIn(at)) = place(name) else { return };
+        let Ok(SettingSlot::BuiltIn(at)) = slot_of(name) else { return };
         if self.values.assigned[at] {
             Arc::make_mut(&mut self.values).assigned[at] = false;
             let value = self.system_value(&ROWS[at]).unwrap_or(ROWS[at].default).to_owned();
@@ -100,7 +101,7 @@ impl Settings {
         }
     }
 
-    fn system_value(&self, row: &Row) -> Option<&str> {
+    fn system_value(&self, row: &SettingDefinition) -> Option<&str> {
         self.system.as_ref()?.system_settings.get(row.name).map(String::as_str)
     }
 

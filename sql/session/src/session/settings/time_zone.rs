@@ -13,14 +13,14 @@ use pg::Zone;
 const HOUR: i64 = 3600;
 
 /// Returns the canonical name of the time zone `value`. Fails with 22023 if it is invalid.
-pub(crate) fn kept(value: &str) -> SqlResult<String> {
+pub(crate) fn canonical_name(value: &str) -> SqlResult<String> {
     let quoted = value.strip_prefix("INTERVAL '").and_then(|rest| rest.strip_suffix('\''));
     let zone = match quoted {
-        Some(text) => pg::datetime::interval_seconds(text).and_then(east),
+        Some(text) => pg::datetime::interval_seconds(text).and_then(zone_east_of_utc),
         None => match value.trim().parse::<f64>() {
-            Ok(hours) => {
-                Some(hours).filter(|hours| hours.is_finite()).and_then(|hours| east((hours * HOUR as f64) as i64))
-            }
+            Ok(hours) => Some(hours)
+                .filter(|hours| hours.is_finite())
+                .and_then(|hours| zone_east_of_utc((hours * HOUR as f64) as i64)),
             Err(_) => Zone::named(value),
         },
     };
@@ -33,7 +33,7 @@ pub(crate) fn kept(value: &str) -> SqlResult<String> {
 }
 
 /// Returns the zone that is `seconds` east of UTC, named like PostgreSQL's `pg_tzset_offset` does.
-fn east(seconds: i64) -> Option<Zone> {
+fn zone_east_of_utc(seconds: i64) -> Option<Zone> {
     let (sign, back) = if seconds < 0 { ('-', '+') } else { ('+', '-') };
     let seconds = seconds.abs();
     let mut distance = format!("{:02}", seconds / HOUR);
@@ -66,10 +66,10 @@ mod tests {
             ("INTERVAL '+00:00'", "<+00>-00"),
             ("INTERVAL '-08:00'", "<-08>+08"),
         ] {
-            assert_eq!(kept(value).unwrap(), expected, "{value}");
+            assert_eq!(canonical_name(value).unwrap(), expected, "{value}");
         }
         for wrong in ["nowhere", "INTERVAL 'x'", "INTERVAL '1 day'", "200", "NaN"] {
-            assert_eq!(kept(wrong).unwrap_err().sqlstate, SqlState::INVALID_PARAMETER_VALUE, "{wrong}");
+            assert_eq!(canonical_name(wrong).unwrap_err().sqlstate, SqlState::INVALID_PARAMETER_VALUE, "{wrong}");
         }
     }
 }

@@ -35,7 +35,7 @@ pub(crate) fn check_custom_name(name: &str, reserves_plpgsql: bool) -> SqlResult
     let is_reserved = match prefix {
         "plpgsql" => reserves_plpgsql && !PLPGSQL_SETTINGS.contains(&rest),
         _ => {
-            pg::extensions::settings().any(|(known, _)| known.split('.').next() == Some(prefix))
+            pg::extensions::settings().any(|(setting, _)| setting.split('.').next() == Some(prefix))
                 && pg::extensions::default_setting(&lower).is_none()
         }
     };

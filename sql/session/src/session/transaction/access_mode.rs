@@ -1,5 +1,5 @@
 //! Enforces READ ONLY transactions (PostgreSQL manual, SET TRANSACTION). Every kind of statement that writes calls
-//! [`Session::admit`] first. Temporary tables and temporary sequences stay writable.
+//! [`Session::check_access_mode`] first. Temporary tables and temporary sequences stay writable.
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 use executor::plan_cache::CachedQuery;
@@ -16,9 +16,9 @@ impl Session {
     /// snapshot, where not even temporary tables may be written.
     ///
     /// Also passes the access mode to the session's sequences, since any expression may call `nextval`.
-    fn admit(&mut self, forbidden: impl FnOnce(bool) -> Option<&'static str>) -> SqlResult<()> {
+    fn check_access_mode(&mut self, forbidden: impl FnOnce(bool) -> Option<&'static str>) -> SqlResult<()> {
         let open = self.open(false)?;
-        let (read_only, is_current) = (open.read_only, open.past.is_none() && !open.near);
+        let (read_only, is_current) = (open.read_only, open.past_catalog.is_none() && !open.reads_nearest);
         self.backend.sequences.set_read_only(read_only);
         self.backend.sequences.set_lock_timeout(self.settings.typed.lock_timeout);
         read_only.then(|| forbidden(is_current)).flatten().map_or(Ok(()), |command| Err(SqlError::read_only(command)))
@@ -26,12 +26,12 @@ impl Session {
 
     /// Fails with 25006 for `command` in a read-only transaction, unless it writes rows of a temporary table.
     pub fn admit_write(&mut self, command: &'static str, is_temporary: bool) -> SqlResult<()> {
-        self.admit(|is_current| (!is_temporary || !is_current).then_some(command))
+        self.check_access_mode(|is_current| (!is_temporary || !is_current).then_some(command))
     }
 
     /// Fails with 25006 in an AS OF SYSTEM TIME transaction, which can write nothing at all.
-    pub(crate) fn check_current(&mut self, command: &'static str) -> SqlResult<()> {
-        self.admit(|is_current| (!is_current).then_some(command))
+    pub(crate) fn check_not_in_past(&mut self, command: &'static str) -> SqlResult<()> {
+        self.check_access_mode(|is_current| (!is_current).then_some(command))
     }
 
     /// Fails with 25006 if a key plan (direct key accesses) would write or lock rows in a read-only transaction.
@@ -57,7 +57,7 @@ impl Session {
             let schema = query.catalog().securable(oid).and_then(|relation| relation.schema);
             schema.is_some_and(|schema| schema.starts_with(catalog::descriptor::TEMPORARY))
         };
-        self.admit(|is_current| {
+        self.check_access_mode(|is_current| {
             let statement = (query.writes || query.locks_rows).then(|| query.statement())?;
             let is_forbidden = statement.written_or_locked().into_iter().any(|oid| !is_current || !is_temporary(oid));
             is_forbidden.then(|| statement.writing_command().unwrap_or("SELECT"))
@@ -67,7 +67,7 @@ impl Session {
     /// Passes the transaction's READ ONLY mode to the session's sequences, so that `nextval` respects it. Call it
     /// before evaluating expressions outside of a query.
     pub(crate) fn admit_read(&mut self) -> SqlResult<()> {
-        self.admit(|_| None)
+        self.check_access_mode(|_| None)
     }
 
     /// Makes the open transaction READ ONLY or READ WRITE. Switching to READ WRITE fails with 25001 after the first
@@ -76,13 +76,13 @@ impl Session {
         let open = self.open(false)?;
         let too_late = |message: &str| Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         if open.read_only && !read_only {
-            if open.past.is_some() {
+            if open.past_catalog.is_some() {
                 return Err(SqlError::syntax("a transaction AS OF SYSTEM TIME is read-only"));
             }
             if !open.savepoints.is_empty() {
                 return too_late("cannot set transaction read-write mode inside a read-only transaction");
             }
-            if open.near || (open.txn.is_some() && !open.unread) {
+            if open.reads_nearest || (open.txn.is_some() && !open.is_only_for_locks) {
                 return too_late("transaction read-write mode must be set before any query");
             }
         }

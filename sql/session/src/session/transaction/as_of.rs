@@ -34,7 +34,7 @@ const RECENT: Duration = Duration::from_secs(1);
 impl Transaction {
     fn past_catalog(&self) -> Option<&Arc<CatalogSnapshot>> {
         match &self.state {
-            State::Open(open) => open.past.as_ref(),
+            State::Open(open) => open.past_catalog.as_ref(),
             _ => None,
         }
     }
@@ -62,7 +62,7 @@ impl Transaction {
 impl Session {
     /// Begins the transaction at a stale snapshot that the nearest replicas can serve, if the statement allows that.
     /// `single` means that the statement is the whole transaction.
-    pub(crate) async fn look_nearby(&mut self, plan: &StatementPlan, single: bool) -> SqlResult<()> {
+    pub(crate) async fn begin_follower_read(&mut self, plan: &StatementPlan, single: bool) -> SqlResult<()> {
         if plan.writes || plan.volatile || plan.tables.is_empty() || plan.as_of.is_some() {
             return Ok(());
         }
@@ -78,23 +78,23 @@ impl Session {
             return Ok(());
         }
         let open = self.open(false)?;
-        (open.txn, open.near) = (Some(client.begin_near(at)), true);
+        (open.txn, open.reads_nearest) = (Some(client.begin_near(at)), true);
         (open.read_only, open.isolation) = (true, Isolation::RepeatableRead);
         Ok(())
     }
 
     /// Runs a BEGIN or SET TRANSACTION with AS OF SYSTEM TIME, after which the transaction reads the data of that time.
-    pub(crate) async fn command_as_of(
+    pub(crate) async fn run_control_as_of(
         &mut self,
         statement: &ControlStatement,
         single: bool,
-        moment: &AsOfTime,
+        as_of_time: &AsOfTime,
     ) -> SqlResult<RunningStatement> {
         let begins = matches!(self.transaction.state, State::Idle);
         let running = self.run_control(statement, single).await?;
         // Outside of a transaction block, SET TRANSACTION only raises a warning.
         if self.transaction.in_block() {
-            let done = self.enter_past(moment, None).await;
+            let done = self.begin_at_past_time(as_of_time, None).await;
             if done.is_err() && begins {
                 self.rollback();
             }
@@ -105,17 +105,17 @@ impl Session {
 
     /// Begins the read-only transaction of a statement with its own AS OF SYSTEM TIME clause. Fails with 0A000 in a
     /// transaction block.
-    pub(crate) async fn look_back(&mut self, moment: &AsOfTime, plan: &StatementPlan) -> SqlResult<()> {
+    pub(crate) async fn begin_past_statement(&mut self, as_of_time: &AsOfTime, plan: &StatementPlan) -> SqlResult<()> {
         if self.transaction.in_block() {
             let message = "AS OF SYSTEM TIME of a statement in a transaction block";
             return Err(SqlError::unsupported(message).with_hint("Say it with BEGIN, for the whole transaction."));
         }
-        self.enter_past(moment, Some(&plan.tables)).await
+        self.begin_at_past_time(as_of_time, Some(&plan.tables)).await
     }
 
-    /// Begins a read-only transaction at `moment`. `tables` are the tables that it will read, if known. If none of
-    /// their definitions has changed since `moment`, the catalog of that time need not be loaded.
-    async fn enter_past(&mut self, moment: &AsOfTime, tables: Option<&[(u32, Mode)]>) -> SqlResult<()> {
+    /// Begins a read-only transaction at `as_of_time`. `tables` are the tables that it will read, if known. If none of
+    /// their definitions has changed since `as_of_time`, the catalog of that time need not be loaded.
+    async fn begin_at_past_time(&mut self, as_of_time: &AsOfTime, tables: Option<&[(u32, Mode)]>) -> SqlResult<()> {
         let settings = self.settings.format.clone();
         let client = self.gateway.client().clone();
         let open = self.open(false)?;
@@ -125,7 +125,7 @@ impl Session {
         }
         let (catalog, database) = (self.snapshot(), self.backend.database.id);
         let entering = async {
-            let at = moment.resolve(client.timestamp().await?, &settings)?;
+            let at = as_of_time.resolve(client.timestamp().await?, &settings)?;
             let txn = client.begin_near(at);
             let is_known = tables.is_some_and(|tables| catalog.same_since(tables, at));
             let past = if is_known { None } else { Some(store::load_past(&txn).await?.of_database(database)) };
@@ -139,7 +139,7 @@ impl Session {
         };
         let (txn, past) = guarded(self, entering).await?;
         let open = self.open(false)?;
-        (open.txn, open.near, open.past) = (Some(txn), true, past);
+        (open.txn, open.reads_nearest, open.past_catalog) = (Some(txn), true, past);
         (open.read_only, open.isolation) = (true, Isolation::RepeatableRead);
         Ok(())
     }

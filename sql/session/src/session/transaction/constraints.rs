@@ -18,8 +18,8 @@ use crate::session::{
 
 impl Session {
     /// Returns the state that a statement needs to enforce foreign keys and deferrable constraints.
-    pub fn links(&mut self, sql: &str) -> SqlResult<ConstraintState> {
-        let locking = self.locking(sql)?;
+    pub fn constraint_state(&mut self, sql: &str) -> SqlResult<ConstraintState> {
+        let locking = self.row_locking(sql)?;
         let catalog = self.snapshot();
         let replica = self.settings.actor().replica;
         let (spill, plant) = (self.transaction.cumulative.spill.clone(), self.gateway.plant());
@@ -77,7 +77,7 @@ impl Session {
         }
         // Loop, because deferred triggers may run statements that defer further checks.
         loop {
-            let state = self.links(sql)?;
+            let state = self.constraint_state(sql)?;
             let Some(queue) = state.deferred.lock().take_due(all, &state.spill)? else { return Ok(()) };
             self.run_deferred(sql, queue).boxed().await?;
         }
@@ -87,12 +87,12 @@ impl Session {
     pub async fn run_deferred(&mut self, sql: &str, mut queue: EventQueue) -> SqlResult<()> {
         let (settings, mut triggers) = (self.timed_settings(), Vec::new());
         while !queue.is_empty() {
-            let state = self.links(sql)?;
+            let state = self.constraint_state(sql)?;
             let reader = self.reader().await?.0.within(&self.transaction.fills);
             match guarded(self, ConstraintEnforcer { reader: &reader, state: &state }.advance(&mut queue, &settings))
                 .await?
             {
-                Some(Step::LockTables(tables)) => self.lock_reached(&tables, sql).await?,
+                Some(Step::LockTables(tables)) => self.lock_more_tables(&tables, sql).await?,
                 Some(Step::Trigger(event)) => self.fire_deferred(event, &mut triggers).await?,
                 Some(Step::Exclusions(events)) => {
                     gateway::thread::enter().await?;
@@ -109,8 +109,8 @@ impl Session {
 
     /// Locks additional tables that a statement needs while it is already running. Retries until the locks are granted,
     /// without replanning the statement if the catalog changes meanwhile.
-    pub(crate) async fn lock_reached(&mut self, tables: &[(u32, Mode)], sql: &str) -> SqlResult<()> {
-        while !self.try_enter(tables, &self.snapshot(), sql).await? {}
+    pub(crate) async fn lock_more_tables(&mut self, tables: &[(u32, Mode)], sql: &str) -> SqlResult<()> {
+        while !self.try_lock_tables(tables, &self.snapshot(), sql).await? {}
         Ok(())
     }
 }
@@ -146,7 +146,8 @@ fn constraints_named(catalog: &CatalogSnapshot, schema: &str, name: &str) -> Sql
     for table in catalog.tables().filter(|table| table.schema == schema && table.has_constraint(name)) {
         let key = table.foreign_keys.iter().find(|key| key.name == name && key.is_deferrable());
         let index = table.indexes.iter().find(|index| index.constraint && index.name == name && index.is_deferrable());
-        let exclusion = table.exclusions().find(|(index, own)| index.name == name && own.deferral != Deferral::Never);
+        let exclusion =
+            table.exclusions().find(|(index, constraint)| index.name == name && constraint.deferral != Deferral::Never);
         ids.push(key.map(|key| key.id).or(index.map(|index| index.id)).or(exclusion.map(|(index, _)| index.id)));
         let Some(index) = index else { continue };
         // Also include the corresponding index of each partition, although it has a different name.

@@ -78,7 +78,7 @@ impl Session {
                 ("default_transaction_deferrable", modes.deferrable.map(on_or_off)),
             ];
             let mut assignments = defaults.into_iter().filter(|(_, value)| value.is_some());
-            return assignments.try_for_each(|(name, value)| self.assign(name, value, false));
+            return assignments.try_for_each(|(name, value)| self.assign_setting(name, value, false));
         }
         let is_in_block = self.transaction.status() != TransactionStatus::Idle;
         if is_in_block || self.transaction.is_in_function() || in_implicit_block(&self.backend) {

@@ -57,29 +57,26 @@ use crate::session::functions::xid;
 
 /// How long to wait for an aborted transaction's locks to be released before sending its error to the client. The wait
 /// is limited because a store may be unreachable.
-const RELEASE_PATIENCE: Duration = Duration::from_secs(1);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// An open transaction.
 pub struct OpenTransaction {
     /// Whether the transaction began with BEGIN. Otherwise it ends with its statement, or at Sync.
     pub explicit: bool,
     /// The KV transaction, begun by the first statement that reads, writes or locks.
     pub txn: Option<Txn>,
     /// Whether `txn` was begun only to take locks, and nothing has been read at its snapshot yet.
-    pub unread: bool,
+    pub is_only_for_locks: bool,
     /// The value of `now()`, in microseconds since 1970 UTC.
     pub now_us: i64,
     /// The transaction's uncommitted schema changes.
     pub pending: Option<Arc<PendingDdl>>,
-    /// Whether the transaction is READ ONLY.
     pub read_only: bool,
     /// Whether the transaction is DEFERRABLE: if also serializable and read-only, it waits for a safe snapshot.
     pub deferrable: bool,
     /// For AS OF SYSTEM TIME: the catalog as of that time, unless the current catalog was known to be equivalent.
-    pub past: Option<Arc<CatalogSnapshot>>,
+    pub past_catalog: Option<Arc<CatalogSnapshot>>,
     /// Whether the transaction reads a past snapshot from the nearest replicas.
-    pub near: bool,
-    /// The isolation level.
+    pub reads_nearest: bool,
     pub isolation: Isolation,
     /// The savepoints, oldest first. Of several with the same name, the latest is used.
     pub savepoints: Vec<Savepoint>,
@@ -97,13 +94,13 @@ impl OpenTransaction {
     /// Returns the transaction's snapshot timestamp under REPEATABLE READ or SERIALIZABLE. `None` under READ COMMITTED,
     /// or if the snapshot is not taken yet.
     pub(super) fn fixed_snapshot(&self) -> Option<Timestamp> {
-        self.txn.as_ref().filter(|_| self.isolation.keeps_snapshot() && !self.unread)?.read_ts_taken()
+        self.txn.as_ref().filter(|_| self.isolation.keeps_snapshot() && !self.is_only_for_locks)?.read_ts_taken()
     }
 
     /// Fails with 25001 for a change of the isolation level after the first query.
     pub(crate) fn set_isolation(&mut self, isolation: Isolation) -> SqlResult<()> {
         if self.txn.is_some() && self.isolation != isolation {
-            if !self.unread {
+            if !self.is_only_for_locks {
                 let message = "SET TRANSACTION ISOLATION LEVEL must be called before any query";
                 return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
             }
@@ -148,7 +145,7 @@ pub struct Savepoint {
     /// The schema changes at the savepoint.
     pub schema: DdlSavepoint,
     /// The position in the queued NOTIFY and LISTEN actions at the savepoint. ROLLBACK TO discards the later ones.
-    pub said: gateway::notification::NotificationSavepoint,
+    pub notifications: gateway::notification::NotificationSavepoint,
     /// The settings at the savepoint.
     pub settings: (Values, Option<ChangedSettings>),
     /// The position in the queue of deferred constraint checks at the savepoint. ROLLBACK TO discards the later ones.
@@ -161,10 +158,10 @@ pub(super) enum State {
     Idle,
     Open(Box<OpenTransaction>),
     /// A statement has failed, and the client must send ROLLBACK (or Sync, in an implicit transaction). If there are
-    /// savepoints, `kept` holds the transaction for ROLLBACK TO. Otherwise it is already rolled back.
+    /// savepoints, `resumable` holds the transaction for ROLLBACK TO. Otherwise it is already rolled back.
     Failed {
         explicit: bool,
-        kept: Option<Box<OpenTransaction>>,
+        resumable: Option<Box<OpenTransaction>>,
         modes: Modes,
     },
 }
@@ -228,7 +225,7 @@ pub(super) struct RoutineState {
 }
 
 /// Returns error 25P02 for a statement in a failed transaction.
-pub(super) fn failed() -> SqlError {
+pub(super) fn in_failed_transaction() -> SqlError {
     SqlError::new(
         SqlState::IN_FAILED_SQL_TRANSACTION,
         "current transaction is aborted, commands ignored until end of transaction block",
@@ -238,8 +235,8 @@ pub(super) fn failed() -> SqlError {
 impl Transaction {
     /// Creates the idle state of a new session.
     pub(super) fn new(gateway: &Gateway, catalog: &Arc<LeasedCatalog>, backend: &Arc<Backend>) -> Self {
-        let me = SessionId { gateway: gateway.id(), pid: backend.pid };
-        let tables = TableLocks::new(gateway.config().clone(), Arc::clone(catalog), me);
+        let session_id = SessionId { gateway: gateway.id(), pid: backend.pid };
+        let tables = TableLocks::new(gateway.config().clone(), Arc::clone(catalog), session_id);
         let database = oids::database(backend.database.id);
         let counters = table::counters::SessionCounters::new(Arc::clone(gateway.counters()), database);
         Transaction {
@@ -286,14 +283,14 @@ impl Transaction {
     }
     pub(super) fn savepoint_count(&self) -> usize {
         match &self.state {
-            State::Open(open) | State::Failed { kept: Some(open), .. } => open.savepoints.len(),
+            State::Open(open) | State::Failed { resumable: Some(open), .. } => open.savepoints.len(),
             _ => 0,
         }
     }
     /// Fails with 25P02 if the transaction has failed.
     pub(super) fn check(&self) -> SqlResult<()> {
         match self.state {
-            State::Failed { .. } => Err(failed()),
+            State::Failed { .. } => Err(in_failed_transaction()),
             _ => Ok(()),
         }
     }
@@ -333,7 +330,7 @@ impl Transaction {
         if let State::Open(open) = &mut self.state
             && let Some(changed) = &mut open.settings
         {
-            changed.committed.take_over(name, settings);
+            changed.committed.copy_setting(name, settings);
         }
     }
 
@@ -382,7 +379,7 @@ impl Transaction {
 impl Session {
     /// The catalog as this session's statements see it.
     pub fn snapshot(&self) -> Arc<CatalogSnapshot> {
-        self.seen(match &self.transaction.state {
+        self.catalog_view(match &self.transaction.state {
             State::Open(open) => match &open.pending {
                 Some(pending) => Arc::clone(&pending.catalog),
                 None => self.catalog.of(self.backend.database.id),
@@ -411,13 +408,13 @@ impl Session {
             let open = OpenTransaction {
                 explicit,
                 txn: None,
-                unread: false,
+                is_only_for_locks: false,
                 now_us: self.transaction.message_us.take().unwrap_or_else(|| self.gateway.now_us()) as i64,
                 pending: None,
                 read_only: self.settings.typed.default_read_only,
                 deferrable: self.settings.typed.default_deferrable,
-                past: None,
-                near: false,
+                past_catalog: None,
+                reads_nearest: false,
                 isolation,
                 savepoints: Vec::new(),
                 large_objects: Default::default(),
@@ -427,7 +424,7 @@ impl Session {
             };
             self.transaction.state = State::Open(Box::new(open));
         }
-        self.transaction.open().ok_or_else(failed)
+        self.transaction.open().ok_or_else(in_failed_transaction)
     }
 
     /// Returns the KV transaction at the current statement's snapshot, beginning it if necessary.
@@ -435,20 +432,20 @@ impl Session {
         if self.open(false)?.needs_safe_snapshot() {
             return self.take_safe_snapshot().boxed().await;
         }
-        let known = self.open(false)?.txn.is_some();
-        let begun = self.begun().await?;
-        self.transaction.update_recorder(&begun, &self.catalog, &self.backend);
+        let has_begun = self.open(false)?.txn.is_some();
+        let txn = self.locking_txn().await?;
+        self.transaction.update_recorder(&txn, &self.catalog, &self.backend);
         let open = self.open(false)?;
-        let unread = std::mem::take(&mut open.unread);
+        let was_only_for_locks = std::mem::take(&mut open.is_only_for_locks);
         Ok(match open.isolation {
-            _ if !known => begun,
-            Isolation::ReadUncommitted | Isolation::ReadCommitted => begun.at_fresh_snapshot(),
+            _ if !has_begun => txn,
+            Isolation::ReadUncommitted | Isolation::ReadCommitted => txn.at_fresh_snapshot(),
             // The transaction has only taken locks so far. Take its snapshot now, so that it sees the commits of the
             // transactions that it waited for.
-            Isolation::RepeatableRead | Isolation::Serializable if unread => {
-                open.txn.insert(begun.with_late_snapshot().await?).clone()
+            Isolation::RepeatableRead | Isolation::Serializable if was_only_for_locks => {
+                open.txn.insert(txn.with_late_snapshot().await?).clone()
             }
-            Isolation::RepeatableRead | Isolation::Serializable => begun,
+            Isolation::RepeatableRead | Isolation::Serializable => txn,
         })
     }
 
@@ -464,7 +461,7 @@ impl Session {
 
     /// Returns the KV transaction for taking locks, beginning it if necessary. Its snapshot is only fixed by the first
     /// read.
-    pub(super) async fn begun(&mut self) -> SqlResult<Txn> {
+    pub(super) async fn locking_txn(&mut self) -> SqlResult<Txn> {
         let client = self.gateway.client().clone();
         let open = self.open(false)?;
         if let Some(txn) = &open.txn {
@@ -474,14 +471,14 @@ impl Session {
             Isolation::ReadUncommitted | Isolation::ReadCommitted | Isolation::RepeatableRead => client.begin().await?,
             Isolation::Serializable => client.begin_serializable().await?,
         };
-        self.begin_with(&txn)?;
+        self.adopt_txn(&txn)?;
         Ok(txn)
     }
 
     /// Makes the newly begun `txn` the KV transaction of the session's open SQL transaction.
-    pub(super) fn begin_with(&mut self, txn: &Txn) -> SqlResult<&mut OpenTransaction> {
+    pub(super) fn adopt_txn(&mut self, txn: &Txn) -> SqlResult<&mut OpenTransaction> {
         let open = self.open(false)?;
-        (open.txn, open.unread) = (Some(txn.clone()), true);
+        (open.txn, open.is_only_for_locks) = (Some(txn.clone()), true);
         self.transaction.fence.begins(txn.start_ts().0);
         let open = self.open(false)?;
         let (isolation, started_us) = (open.isolation, open.now_us.unsigned_abs());
@@ -528,12 +525,12 @@ impl Session {
         let options = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None };
         match Box::pin(filling.commit(options)).await {
             Ok(_) => Ok(()),
-            Err(error) => Err(self.explain(error)),
+            Err(error) => Err(self.to_sql_error(error)),
         }
     }
 
     /// Converts a KV error for the client. A duplicate key becomes 23505 with the table's name and the key's values.
-    pub fn explain(&self, error: kv::Error) -> SqlError {
+    pub fn to_sql_error(&self, error: kv::Error) -> SqlError {
         if let kv::Error::AlreadyExists { key } = &error
             && let Some((_, storage_id, _, _)) = proto::keyspace::split_prefix(key)
             && let Some(table) = self.snapshot().tables().find(|table| table.storage_id == storage_id)
@@ -551,7 +548,7 @@ impl Session {
             // A commit error must hide the details that the current role may not see. Capture that role now, because
             // the commit ends SET LOCAL ROLE and may restore a more privileged one.
             let catalog = self.snapshot();
-            match std::panic::AssertUnwindSafe(self.commit_said()).catch_unwind().await {
+            match std::panic::AssertUnwindSafe(self.commit_with_notifications()).catch_unwind().await {
                 Ok(committed) => committed.map_err(|error| catalog.redacted(error)),
                 Err(_) => {
                     let message = "internal error during the commit: the transaction may or may not have happened";
@@ -568,7 +565,7 @@ impl Session {
     }
 
     /// Runs the deferred checks and ON COMMIT actions, and commits the transaction with its notifications.
-    fn commit_said(&mut self) -> BoxFuture<'_, SqlResult<()>> {
+    fn commit_with_notifications(&mut self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let mut ready = self.check_deferred("COMMIT", true).await;
             if ready.is_ok() && self.has_temporary {
@@ -581,12 +578,12 @@ impl Session {
                 self.rollback();
                 return Err(error);
             }
-            let (said, changes) = self.backend.pending.lock().take();
-            let count = said.len() as u64;
+            let (notifications, changes) = self.backend.pending.lock().take();
+            let count = notifications.len() as u64;
             let mut last = 0;
             if count > 0 {
                 let written = match self.txn().await {
-                    Ok(txn) => Box::pin(notify::write(&txn, &self.backend, said)).await,
+                    Ok(txn) => Box::pin(notify::write(&txn, &self.backend, notifications)).await,
                     Err(error) => Err(error),
                 };
                 match written {
@@ -619,14 +616,14 @@ impl Session {
             (None, Some(_)) => match self.gateway.client().begin().await {
                 Ok(txn) => Some(txn),
                 Err(error) => {
-                    self.abandon(pending, None);
+                    self.end_aborted(pending, None);
                     return Err(error.into());
                 }
             },
             (None, None) => None,
         };
         let Some(txn) = txn else {
-            self.end(true);
+            self.reset_after_transaction(true);
             return Ok(());
         };
         // Other sessions wait for this transaction's table locks by queueing on row locks. Hold those row locks beyond
@@ -636,7 +633,7 @@ impl Session {
         let result = self.commit_txn(&txn, pending.as_ref(), explicit).await;
         match result {
             Ok(version) => {
-                self.end(true);
+                self.reset_after_transaction(true);
                 let is_published = match (version, pending) {
                     (Some(version), Some(pending)) => {
                         Box::pin(publish_schema_change(&self.gateway, &mut self.outbox, version, pending)).await
@@ -658,7 +655,7 @@ impl Session {
                 // A commit with an unknown outcome may have succeeded. The data of its new tables must then not be
                 // deleted.
                 let unknown = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
-                self.abandon(pending.filter(|_| !unknown), queues);
+                self.end_aborted(pending.filter(|_| !unknown), queues);
                 Err(error)
             }
         }
@@ -702,21 +699,21 @@ impl Session {
         // A new table definition must have a later commit timestamp than the bulk loads and constraint validations that
         // it relies on. Those ran after the start timestamp, so get a fresh timestamp from PD.
         let is_filled = |id: &u32| self.gateway.garbage().unpublished.contains(&garbage::Garbage::Storage(*id));
-        let rests_on_rows =
-            pending.is_some_and(|own| !own.changes.expected.is_empty() || own.unpublished.iter().any(is_filled));
+        let rests_on_rows = pending
+            .is_some_and(|pending| !pending.changes.expected.is_empty() || pending.unpublished.iter().any(is_filled));
         let floor = if explicit || rests_on_rows { CommitTsFloor::Pd } else { CommitTsFloor::StartTs };
         let max_commit_ts =
             (!self.gateway.plant().has(Planted::CommitPastLease)).then(|| self.catalog.bound(&self.transaction.fence));
         match txn.commit(CommitOptions { floor, max_commit_ts }).await {
             Ok(_) => Ok(version),
-            Err(error) => Err(self.explain(error)),
+            Err(error) => Err(self.to_sql_error(error)),
         }
     }
 
     /// Rolls back the open or failed transaction, if there is one.
     pub fn rollback(&mut self) {
         let (pending, queues) = match &mut self.transaction.state {
-            State::Open(open) | State::Failed { kept: Some(open), .. } => {
+            State::Open(open) | State::Failed { resumable: Some(open), .. } => {
                 let queues = open.txn.as_ref().and_then(|txn| {
                     let queues = self.transaction.tables.detach(txn);
                     txn.rollback();
@@ -726,7 +723,7 @@ impl Session {
             }
             _ => (None, None),
         };
-        self.abandon(pending, queues);
+        self.end_aborted(pending, queues);
     }
 
     /// Aborts the transaction after an error, and puts it into the failed state. An autocommit statement (`single`)
@@ -741,46 +738,46 @@ impl Session {
         match std::mem::replace(&mut self.transaction.state, State::Idle) {
             State::Open(mut open) if !open.savepoints.is_empty() => {
                 self.transaction.unlock_since_savepoint(&mut open, &self.gateway, &self.backend);
-                self.transaction.state = State::Failed { explicit, kept: Some(open), modes };
+                self.transaction.state = State::Failed { explicit, resumable: Some(open), modes };
                 return;
             }
             state => self.transaction.state = state,
         }
         self.rollback();
         if explicit || !single {
-            self.transaction.state = State::Failed { explicit, kept: None, modes };
+            self.transaction.state = State::Failed { explicit, resumable: None, modes };
         }
     }
 
     /// Waits up to a second until the locks of an aborted transaction are released. Call it before sending the error,
     /// so that another session's NOWAIT or SKIP LOCKED does not run into them afterwards.
     pub async fn await_lock_release(&mut self) {
-        let timeout = self.gateway.config().clock.sleep(RELEASE_PATIENCE);
+        let timeout = self.gateway.config().clock.sleep(RELEASE_TIMEOUT);
         select(pin!(self.transaction.locks_released(&self.backend)), timeout).await;
     }
 
-    fn abandon(&mut self, pending: Option<PendingDdl>, queues: Option<DetachedRows>) {
+    fn end_aborted(&mut self, pending: Option<PendingDdl>, queues: Option<DetachedRows>) {
         if let Some(pending) = pending {
             // Restore the committed type definitions, which the transaction may have altered.
             user_types::learn(&self.catalog.of(self.backend.database.id));
             self.gateway.collect([pending.unpublished, pending.discarded].concat());
             self.gateway.collect_indexes([pending.unpublished_indexes, pending.discarded_indexes].concat());
         }
-        if let State::Open(open) | State::Failed { kept: Some(open), .. } = &self.transaction.state {
+        if let State::Open(open) | State::Failed { resumable: Some(open), .. } = &self.transaction.state {
             self.transaction.lock_release = open.txn.as_ref().and_then(Txn::lock_release);
         }
-        self.end(false);
+        self.reset_after_transaction(false);
         self.transaction.tables.end(queues);
     }
 
     /// Resets the session's state after the KV transaction has committed or rolled back.
-    pub(super) fn end(&mut self, committed: bool) {
+    pub(super) fn reset_after_transaction(&mut self, committed: bool) {
         let state = std::mem::replace(&mut self.transaction.state, State::Idle);
-        if matches!(state, State::Open(_) | State::Failed { kept: Some(_), .. }) {
+        if matches!(state, State::Open(_) | State::Failed { resumable: Some(_), .. }) {
             let counter = if committed { Counter::Commits } else { Counter::Rollbacks };
             self.gateway.counters().add(counter, oids::database(self.backend.database.id), 1);
         }
-        if let State::Open(open) | State::Failed { kept: Some(open), .. } = state
+        if let State::Open(open) | State::Failed { resumable: Some(open), .. } = state
             && let Some(settings) = open.settings
         {
             let values = if committed { &settings.committed } else { &settings.rolled_back };

@@ -35,7 +35,7 @@ impl Transaction {
 impl Session {
     /// Makes sure that `reader` can read these tables even if they were rewritten or truncated after its snapshot, or
     /// fails with 40001. Under AS OF SYSTEM TIME, fails with 55000 if a table's definition has changed since.
-    pub async fn usable(&mut self, tables: &[(u32, Mode)], reader: &mut Reader) -> SqlResult<()> {
+    pub async fn make_readable(&mut self, tables: &[(u32, Mode)], reader: &mut Reader) -> SqlResult<()> {
         if tables.is_empty() {
             return Ok(());
         }

@@ -64,7 +64,7 @@ impl Session {
         if !self.snapshot().publishes(table) {
             return Ok(None);
         }
-        let txn = self.begun().await?;
+        let txn = self.locking_txn().await?;
         self.transaction.update_recorder(&txn, &self.catalog, &self.backend);
         Ok(Some(txn))
     }
@@ -117,7 +117,7 @@ impl Session {
         let note = Note::Message(Message { transactional, prefix: prefix.as_str().to_owned(), content });
         let (gateway, database) = (Arc::clone(&self.gateway), self.backend.database.id);
         gateway.check_cluster_version(&[Feature::LogicalReplication]).await?;
-        let txn = if transactional { self.begun().await? } else { gateway.client().begin().await? };
+        let txn = if transactional { self.locking_txn().await? } else { gateway.client().begin().await? };
         ChangeRecorder::attach(&txn, database);
         ChangeRecorder::of(&txn).map_or(Ok(()), |recorder| recorder.note(&txn, note))?;
         let position = replication::Lsn::at(match transactional {

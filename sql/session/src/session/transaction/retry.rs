@@ -65,7 +65,9 @@ const REPEATABLE_FUNCTIONS: &[&str] = &[
 
 /// Returns whether a call of this session function leaves nothing behind once its transaction is rolled back.
 pub(crate) fn is_repeatable_function(name: &str) -> bool {
-    REPEATABLE_FUNCTIONS.iter().any(|known| known.strip_suffix('*').map_or(name == *known, |own| name.starts_with(own)))
+    REPEATABLE_FUNCTIONS
+        .iter()
+        .any(|pattern| pattern.strip_suffix('*').map_or(name == *pattern, |prefix| name.starts_with(prefix)))
 }
 
 /// Returns whether a command that a function issues leaves nothing behind once its transaction is rolled back.
@@ -141,7 +143,7 @@ impl Session {
             deadline: _,
             has_temporary: _,
             schema_changes: _,
-            view: _,
+            catalog_views: _,
         } = self;
         let RoutineState {
             unnamed_cursors,
@@ -180,7 +182,7 @@ impl Session {
 
     /// Records that a function moves or closes the portal `name`. That lasts unless a rollback closes the portal.
     pub(crate) fn note_portal_use(&mut self, name: &str) {
-        if self.portals.get(name).is_some_and(|portal| portal.hold == HoldState::Done || portal.cursor.is_none()) {
+        if self.portals.get(name).is_some_and(|portal| portal.hold == HoldState::Held || portal.cursor.is_none()) {
             self.transaction.note_lasting_effect();
         }
     }

@@ -20,12 +20,12 @@ use crate::session::{Session, TransactionStatus, query::run::guarded};
 const MAX_SAVEPOINTS: usize = 100_000;
 
 /// Returns error 3B001 for an unknown savepoint.
-fn unknown(name: &str) -> SqlError {
+fn no_savepoint(name: &str) -> SqlError {
     SqlError::new(SqlState("3B001"), format!("savepoint \"{name}\" does not exist"))
 }
 
 fn position(open: &OpenTransaction, name: &str) -> SqlResult<usize> {
-    open.savepoints.iter().rposition(|savepoint| savepoint.name == name).ok_or_else(|| unknown(name))
+    open.savepoints.iter().rposition(|savepoint| savepoint.name == name).ok_or_else(|| no_savepoint(name))
 }
 
 impl Transaction {
@@ -52,9 +52,9 @@ impl Session {
     /// Sets a savepoint. Unlike the SAVEPOINT statement, this also works outside of a transaction block.
     pub(crate) async fn place_savepoint(&mut self, name: String) -> SqlResult<()> {
         self.materialize_cursors().await?;
-        let txn = self.begun().await?;
+        let txn = self.locking_txn().await?;
         let (values, advisory) = (self.settings.values(), self.backend.advisory.place());
-        let said = self.backend.pending.lock().place();
+        let notifications = self.backend.pending.lock().place();
         let tables = (self.transaction.fence.place(), self.transaction.tables.place());
         let gateway = Arc::clone(&self.gateway);
         let open = self.open(false)?;
@@ -78,7 +78,7 @@ impl Session {
             advisory,
             tables,
             schema,
-            said,
+            notifications,
             settings,
             deferred,
             noted_catalog: ChangeRecorder::of(&txn).map(ChangeRecorder::noted_catalog).unwrap_or_default(),
@@ -106,16 +106,16 @@ impl Session {
     /// Undoes everything that the transaction has done since the named savepoint. This recovers a failed transaction.
     pub(crate) async fn return_to_savepoint(&mut self, name: &str) -> SqlResult<()> {
         let (at, schema, pending) = match &self.transaction.state {
-            State::Open(open) | State::Failed { kept: Some(open), .. } => {
+            State::Open(open) | State::Failed { resumable: Some(open), .. } => {
                 let at = position(open, name)?;
                 (at, open.savepoints[at].schema.clone(), open.pending.clone())
             }
-            _ => return Err(unknown(name)),
+            _ => return Err(no_savepoint(name)),
         };
         let gateway = Arc::clone(&self.gateway);
-        let restored = guarded(self, async { schema.restore(&gateway, pending.as_deref()).await }).await?;
-        let (State::Open(open) | State::Failed { kept: Some(open), .. }) = &mut self.transaction.state else {
-            return Err(unknown(name));
+        let (restored, moves) = guarded(self, async { schema.restore(&gateway, pending.as_deref()).await }).await?;
+        let (State::Open(open) | State::Failed { resumable: Some(open), .. }) = &mut self.transaction.state else {
+            return Err(no_savepoint(name));
         };
         let unlocking = open.savepoints.last_mut().and_then(|savepoint| savepoint.unlocking.take());
         if let Some(unlocking) = unlocking {
@@ -123,7 +123,7 @@ impl Session {
         }
         open.savepoints.truncate(at + 1);
         open.large_objects.roll_back_to(at);
-        let moved = Vec::from_iter(restored.1.iter().map(|(from, _)| *from));
+        let moved = Vec::from_iter(moves.iter().map(|(from, _)| *from));
         self.portals.roll_back_to(at, |portal| {
             pending.as_ref().is_some_and(|pending| portal.still_reads(&moved, &pending.catalog))
         });
@@ -134,7 +134,7 @@ impl Session {
             // The rollback failed and the state of the transaction's writes is unknown, so no savepoint is usable any
             // more.
             open.savepoints.clear();
-            gateway.collect(restored.1.into_iter().map(|(_, to)| to).collect());
+            gateway.collect(moves.into_iter().map(|(_, to)| to).collect());
             self.fail(false);
             return Err(error.into());
         }
@@ -142,7 +142,7 @@ impl Session {
         let (used, locked) = open.savepoints[at].tables;
         self.transaction.fence.end_since(used);
         self.transaction.tables.end_since(locked);
-        self.backend.pending.lock().roll_back_to(open.savepoints[at].said);
+        self.backend.pending.lock().roll_back_to(open.savepoints[at].notifications);
         open.deferred.lock().roll_back_to(&open.savepoints[at].deferred);
         let (values, ended) = open.savepoints[at].settings.clone();
         // `open.settings` has the values to apply when the transaction commits or rolls back. Reset it to its state at
@@ -152,20 +152,22 @@ impl Session {
         let changes = self.settings.restore(&values);
         self.outbox.add_parameter_changes(changes);
         if self.transaction.status() == TransactionStatus::Failed
-            && let State::Failed { kept: Some(open), .. } = std::mem::replace(&mut self.transaction.state, State::Idle)
+            && let State::Failed { resumable: Some(open), .. } =
+                std::mem::replace(&mut self.transaction.state, State::Idle)
         {
             self.transaction.state = State::Open(open);
         }
         self.transaction.cumulative.counters.end_subtransactions(at, false);
         self.transaction.cumulative.counters.begin_subtransaction(at + 1);
-        self.restore_schema(at, restored).await
+        self.restore_schema(at, restored, moves).await
     }
 
     /// Resets the pending schema changes to those of the savepoint `at`, and deletes the storage created since.
     async fn restore_schema(
         &mut self,
         at: usize,
-        (restored, moves): (Option<PendingDdl>, Vec<StorageMove>),
+        restored: Option<PendingDdl>,
+        moves: Vec<StorageMove>,
     ) -> SqlResult<()> {
         let gateway = Arc::clone(&self.gateway);
         let open = self.open(false)?;

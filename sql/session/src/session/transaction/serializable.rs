@@ -38,7 +38,7 @@ impl OpenTransaction {
         if !self.savepoints.is_empty() {
             return too_late("cannot be called within a subtransaction");
         }
-        if self.txn.is_some() && !self.unread {
+        if self.txn.is_some() && !self.is_only_for_locks {
             return too_late("must be called before any query");
         }
         self.deferrable = deferrable;
@@ -63,14 +63,14 @@ impl Session {
     /// anomaly with it. Fails with 57014 if the wait is cancelled.
     pub(crate) async fn take_safe_snapshot(&mut self) -> SqlResult<Txn> {
         loop {
-            let txn = self.begun().await?.with_late_snapshot().await?;
+            let txn = self.locking_txn().await?.with_late_snapshot().await?;
             self.backend.set_read_only();
             let waited = self.guard().run(wait_for_writers(&self.gateway, &self.backend, &txn)).await;
             self.backend.set_safe_snapshot_blockers(Vec::new());
             waited?;
             if txn.make_snapshot_safe() {
                 let open = self.open(false)?;
-                open.unread = false;
+                open.is_only_for_locks = false;
                 return Ok(open.txn.insert(txn).clone());
             }
         }

@@ -30,7 +30,7 @@ impl Session {
             ));
         }
         let txn = self.txn().await?;
-        if self.open(false)?.near || txn.first_snapshot() < txn.start_ts() {
+        if self.open(false)?.reads_nearest || txn.first_snapshot() < txn.start_ts() {
             return Err(SqlError::unsupported("an export of an imported or past snapshot"));
         }
         Ok(identifier(self.backend.pid, txn.read_ts().await?))
@@ -71,7 +71,7 @@ impl Session {
                 "cannot import a snapshot from a different database",
             ));
         }
-        self.begin_with(&txn)?.unread = false;
+        self.adopt_txn(&txn)?.is_only_for_locks = false;
         if exporter.exported_snapshot == ts.0 {
             self.backend.set_slot_snapshot();
         }

@@ -41,7 +41,8 @@ fn lock_targets(
         }
         Err(error) => catalog.securable_relation(&name.pair()).map_err(|_| error)?,
     };
-    let view_of = |oid: u32| catalog.object(pg::oids::object_of(oid)?).filter(|own| own.kind == pg::ObjectKind::View);
+    let view_of =
+        |oid: u32| catalog.object(pg::oids::object_of(oid)?).filter(|object| object.kind == pg::ObjectKind::View);
     let Some(view) = view_of(found.oid) else {
         return Err(SqlError::unsupported(format!("LOCK of the {} \"{}\"", found.class.noun(), found.name)));
     };
@@ -98,50 +99,50 @@ impl Session {
             return Err(SqlError::unsupported("LOCK TABLE in a transaction AS OF SYSTEM TIME"));
         }
         let mode = Mode::ALL[lock.mode];
-        let ask = TableLockRequest { wait: !lock.nowait, ..self.settings.lock_request(sql) };
+        let lock_request = TableLockRequest { wait: !lock.nowait, ..self.settings.lock_request(sql) };
         for target in &lock.tables {
-            let held = self.catalog.held();
-            guarded(self, held).await?;
+            let lease = self.catalog.held();
+            guarded(self, lease).await?;
             let mut locked = Vec::new();
             // Resolve the name again after locking, until the result is stable. Another session may have dropped or
             // replaced a relation during the lock wait.
             loop {
-                let wanted = lock_targets(&self.snapshot(), &target.name, target.only, mode)?;
-                if wanted == locked {
+                let targets = lock_targets(&self.snapshot(), &target.name, target.only, mode)?;
+                if targets == locked {
                     break;
                 }
-                for (id, name) in &wanted {
+                for (id, name) in &targets {
                     if !is_uncommitted(&self.catalog, *id) {
-                        self.lock_id((*id, name), mode, &ask).await?;
+                        self.lock_table_by_id(*id, name, mode, &lock_request).await?;
                     }
                 }
-                locked = wanted;
+                locked = targets;
             }
         }
         Ok(RunningStatement::done("LOCK TABLE"))
     }
 
-    /// Locks the tables that `wanted` returns. It is called again after each round of locking, because names may
+    /// Locks the tables that `needed_locks` returns. It is called again after each round of locking, because names may
     /// resolve differently by then.
-    pub(crate) async fn lock_for(
+    pub(crate) async fn lock_tables_for(
         &mut self,
         sql: &str,
-        wanted: impl Fn(&CatalogSnapshot) -> Vec<(u32, Mode)>,
+        needed_locks: impl Fn(&CatalogSnapshot) -> Vec<(u32, Mode)>,
     ) -> SqlResult<()> {
-        let ask = self.settings.lock_request(sql);
+        let lock_request = self.settings.lock_request(sql);
         loop {
             self.rebase();
             let snapshot = self.snapshot();
             let fence = Arc::clone(&self.transaction.fence);
             let is_missing =
                 |(id, mode): &(u32, Mode)| !is_uncommitted(&self.catalog, *id) && !fence.held(*id).cover(*mode);
-            let missing: Vec<(u32, Mode)> = wanted(&snapshot).into_iter().filter(is_missing).collect();
+            let missing: Vec<(u32, Mode)> = needed_locks(&snapshot).into_iter().filter(is_missing).collect();
             if missing.is_empty() {
                 return Ok(());
             }
             for (id, mode) in missing {
                 let name = snapshot.by_id(id).map(|table| table.name.clone()).unwrap_or_default();
-                self.lock_id((id, &name), mode, &ask).await?;
+                self.lock_table_by_id(id, &name, mode, &lock_request).await?;
             }
         }
     }
@@ -178,33 +179,34 @@ impl Session {
         }
         let keys = Vec::from_iter(keys);
         let (client, tables) = (self.gateway.client().clone(), Arc::clone(&self.transaction.tables));
-        let txn = self.begun().await?;
+        let txn = self.locking_txn().await?;
         let lock = self.settings.lock_request(tag).row_lock(kv::RowLockMode::Update);
         guarded(self, async {
             txn.lock_rows(&keys, &lock).await?;
             tables.reach_version(store::version(&client.begin().await?).await?).await
         })
         .await?;
-        let (newest, own) = (self.catalog.current(), self.catalog.of(database));
+        let (newest, newest_of_database) = (self.catalog.current(), self.catalog.of(database));
         let is_known =
             |id: u32| pending.changes.namesakes.contains(&id) || pending.changes.dropped_objects.contains(&id);
         Ok(changes.iter().all(|(key, change)| newest.protections().get(*key) == change.before.as_ref())
             && altered.iter().all(|new| newest.object(new.id).map(|old| &old.version) == expected.get(&new.id))
             && dropped.iter().all(|id| newest.has(*id))
-            && overloads.iter().all(|new| own.namesakes(new).all(is_known)))
+            && overloads.iter().all(|new| newest_of_database.namesakes(new).all(is_known)))
     }
 
     /// Locks a table by its id.
-    pub(crate) async fn lock_id(
+    pub(crate) async fn lock_table_by_id(
         &mut self,
-        (table, name): (u32, &str),
+        table: u32,
+        name: &str,
         mode: Mode,
-        ask: &TableLockRequest,
+        lock_request: &TableLockRequest,
     ) -> SqlResult<()> {
         let (fence, tables) = (Arc::clone(&self.transaction.fence), Arc::clone(&self.transaction.tables));
         fence.check()?;
         if !mode.is_strong() {
-            return self.use_table((table, name), mode, ask).await;
+            return self.take_weak_lock(table, name, mode, lock_request).await;
         }
         if fence.held(table).cover(mode) {
             return Ok(());
@@ -212,37 +214,44 @@ impl Session {
         // A second KV transaction is needed to store this session as a lock holder. Begin both concurrently, so that
         // their start timestamps come from one request to PD.
         let client = self.gateway.client().clone();
-        let (txn, entering) = futures::future::join(self.begun(), client.begin()).await;
+        let (txn, entering) = futures::future::join(self.locking_txn(), client.begin()).await;
         let (txn, entering) = (txn?, entering?);
         fence.wants(Some((table, mode)));
-        let taken = guarded(self, tables.take((&txn, entering), &fence, (table, mode), ask)).await;
+        let taken = guarded(self, tables.take((&txn, entering), &fence, (table, mode), lock_request)).await;
         fence.wants(None);
         fence.check()?;
         if taken? { Ok(()) } else { Err(not_available(name)) }
     }
 
-    async fn use_table(&mut self, (table, name): (u32, &str), mode: Mode, ask: &TableLockRequest) -> SqlResult<()> {
+    async fn take_weak_lock(
+        &mut self,
+        table: u32,
+        name: &str,
+        mode: Mode,
+        lock_request: &TableLockRequest,
+    ) -> SqlResult<()> {
         // The last two arguments are catalog versions for detecting a stale plan. There is no plan here, so pass 0.
         while let FenceOutcome::Blocked(table, mode) = self.transaction.fence.enter(&[(table, mode)], false, 0, || 0) {
-            if !self.wait_for_table((table, mode), ask).await? {
+            if !self.wait_for_table(table, mode, lock_request).await? {
                 return Err(not_available(name));
             }
         }
-        self.begun().await.map(drop)
+        self.locking_txn().await.map(drop)
     }
 
     /// Waits until no other session's lock on the table conflicts with `mode`, which is a mode of queries or DML. With
     /// NOWAIT, returns `false` on a conflict instead.
     pub(crate) async fn wait_for_table(
         &mut self,
-        (table, mode): (u32, Mode),
-        ask: &TableLockRequest,
+        table: u32,
+        mode: Mode,
+        lock_request: &TableLockRequest,
     ) -> SqlResult<bool> {
         let (fence, tables) = (Arc::clone(&self.transaction.fence), Arc::clone(&self.transaction.tables));
-        let txn = self.begun().await?;
-        let wanted = WeakLockRequest { table, mode, held: fence.held(table) };
+        let txn = self.locking_txn().await?;
+        let request = WeakLockRequest { table, mode, held: fence.held(table) };
         fence.wants(Some((table, mode)));
-        let waited = guarded(self, tables.wait(&txn, wanted, ask)).await;
+        let waited = guarded(self, tables.wait(&txn, request, lock_request)).await;
         fence.wants(None);
         waited
     }

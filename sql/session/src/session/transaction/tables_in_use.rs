@@ -23,7 +23,8 @@ impl Session {
     pub(crate) async fn check_tables_not_in_use(
         &mut self,
         statement: Option<&Ddl>,
-        (before, after): (&CatalogSnapshot, &PendingDdl),
+        before: &CatalogSnapshot,
+        after: &PendingDdl,
         tag: &str,
     ) -> SqlResult<()> {
         let named = statement.map_or_else(Vec::new, |statement| named_tables(statement, before));
@@ -37,7 +38,7 @@ impl Session {
         // such a check only in that case.
         for ((table, index), values) in unique_values {
             let Some(table) = before.by_id(table) else { continue };
-            let Some(index) = table.indexes.iter().find(|known| known.id == index) else { continue };
+            let Some(index) = table.indexes.iter().find(|descriptor| descriptor.id == index) else { continue };
             let (reader, _) = self.reader().await?;
             let reader = reader.at_fresh_snapshot();
             if self.guard().run(has_duplicate(reader.txn(table.storage_id), table, index, values)).await? {
@@ -53,7 +54,7 @@ impl Session {
             }
         }
         let is_open = |name: &str, portal: &Portal| match portal.cursor {
-            Some(_) => portal.hold != HoldState::Done,
+            Some(_) => portal.hold != HoldState::Held,
             // A protocol-level portal uses its tables only if it is named, running and read-only. PostgreSQL would by
             // now have closed the unnamed portal, and run a writing portal to completion.
             None => !name.is_empty() && matches!(portal.progress, Progress::Running(_)) && !portal.plan.changes_rows(),

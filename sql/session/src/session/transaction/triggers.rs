@@ -23,18 +23,18 @@ impl Session {
     pub(crate) async fn truncate(
         &mut self,
         change: SchemaStatement<'_>,
-        said: &Truncate,
+        statement: &Truncate,
         single: bool,
     ) -> SqlResult<RunningStatement> {
         let with_triggers = |session: &Session| {
             let catalog = session.snapshot();
-            let tables = truncate::tables(&catalog, said).map(|(tables, _)| tables).unwrap_or_default();
+            let tables = truncate::tables(&catalog, statement).map(|(tables, _)| tables).unwrap_or_default();
             Vec::from_iter(tables.iter().map(|table| table.id).filter(|id| catalog.has_triggers(*id)))
         };
         if with_triggers(self).is_empty() {
             return self.schema_change(change, single).await;
         }
-        self.begin_change(change).await?;
+        self.begin_schema_change(change).await?;
         let tables = with_triggers(self);
         self.fire_truncate(&tables, Timing::BeforeStatement)?;
         let done = self.schema_change(change, false).await?;
@@ -65,7 +65,7 @@ impl Session {
     pub(crate) async fn fire_deferred(
         &mut self,
         event: constraint::Event,
-        known: &mut Vec<DeferredTriggers>,
+        cache: &mut Vec<DeferredTriggers>,
     ) -> SqlResult<()> {
         thread::enter().await?;
         let catalog = self.snapshot();
@@ -74,17 +74,17 @@ impl Session {
         else {
             return Ok(());
         };
-        let at = known.iter().take_while(|known| known.event != (table.id, operation)).count();
-        if at == known.len() {
+        let at = cache.iter().take_while(|cached| cached.event != (table.id, operation)).count();
+        if at == cache.len() {
             let (names, updated) = (analyzer_catalog::around(table, &catalog)?, (0..table.columns.len()).collect());
             let triggers =
                 names.triggers(&Event { relation: oid_of(table.id), operation, updated }, Timing::AfterRow)?;
-            known.push(DeferredTriggers { event: (table.id, operation), names, triggers });
+            cache.push(DeferredTriggers { event: (table.id, operation), names, triggers });
         }
-        let Some(trigger) = known[at].triggers.iter().find(|trigger| trigger.id() == event.constraint) else {
+        let Some(trigger) = cache[at].triggers.iter().find(|trigger| trigger.id() == event.constraint) else {
             return Ok(());
         };
-        self.with_runtime(&known[at].names, HostScope::default(), |_, runtime| {
+        self.with_runtime(&cache[at].names, HostScope::default(), |_, runtime| {
             Ok(trigger.call(old, new, &[None, None], runtime).map(drop)?)
         })
     }

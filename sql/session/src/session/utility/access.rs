@@ -34,7 +34,7 @@ impl UtilityStatement for AccessStatement {
                     session.drop_owned(roles, *cascade).await.map(|()| "DROP OWNED")?
                 }
                 AccessStatement::CreateSchema { name, owner, if_not_exists, elements, qualifiers } => session
-                    .create_schema(name.as_deref(), owner, *if_not_exists, (elements, qualifiers))
+                    .create_schema(name.as_deref(), owner, *if_not_exists, elements, qualifiers)
                     .await
                     .map(|()| "CREATE SCHEMA")?,
             };
@@ -56,11 +56,11 @@ impl Session {
         if let Some(tag) = self.change_large_object_access(change).await? {
             return Ok(tag);
         }
-        let (catalog, facts) = (Arc::clone(&pending.catalog), self.facts());
+        let (catalog, session_snapshot) = (Arc::clone(&pending.catalog), self.session_snapshot());
         let oid = |name: &RoleName| roles::resolve(&catalog, name);
         Ok(match change {
             AccessChange::Acl(change, objects) => {
-                self.outbox.add_notices(grant::run(pending, change, objects, &facts)?);
+                self.outbox.add_notices(grant::run(pending, change, objects, &session_snapshot)?);
                 if change.grants { "GRANT" } else { "REVOKE" }
             }
             AccessChange::Defaults { roles, schemas, change } => {
@@ -68,7 +68,7 @@ impl Session {
                 "ALTER DEFAULT PRIVILEGES"
             }
             AccessChange::Owner { class, name, if_exists, to } => {
-                match grant::resolve(&catalog, *class, name, &facts) {
+                match grant::resolve(&catalog, *class, name, &session_snapshot) {
                     Err(error) if *if_exists && error.sqlstate == SqlState::UNDEFINED_TABLE => {
                         self.outbox.add_notice(SqlError::notice(
                             Severity::Notice,
@@ -100,7 +100,7 @@ impl Session {
             }
             AccessChange::Policy(statement) => {
                 let gateway = Arc::clone(&self.gateway);
-                self.outbox.add_notices(policy::run(&gateway, pending, statement, &facts).await?);
+                self.outbox.add_notices(policy::run(&gateway, pending, statement, &session_snapshot).await?);
                 match statement.action {
                     PolicyAction::Create { .. } => "CREATE POLICY",
                     PolicyAction::Alter(_) | PolicyAction::Rename(_) => "ALTER POLICY",
@@ -122,7 +122,8 @@ impl Session {
         name: Option<&str>,
         owner: &RoleName,
         if_not_exists: bool,
-        (elements, qualifiers): (&[String], &[String]),
+        elements: &[String],
+        qualifiers: &[String],
     ) -> SqlResult<()> {
         let before = self.snapshot();
         let role = roles::resolve(&before, owner)?;

@@ -93,7 +93,7 @@ impl SchemaStatement<'_> {
 pub(crate) const MAX_DDL_RETRIES: u32 = 50;
 
 /// Updates what is derived from the objects that a DDL statement has changed since the catalog `before`.
-pub(crate) async fn settle(
+pub(crate) async fn update_derived_objects(
     gateway: &gateway::Gateway,
     before: &CatalogSnapshot,
     pending: &mut PendingDdl,
@@ -122,24 +122,24 @@ impl Session {
     }
 
     /// Runs SET or RESET. `single` means that it is alone in its message and outside of a transaction.
-    pub(crate) fn set(&mut self, set: &SetStatement, single: bool) -> SqlResult<()> {
+    pub(crate) fn run_set(&mut self, set: &SetStatement, single: bool) -> SqlResult<()> {
         if !single {
             // Open the implicit transaction, so that the change is rolled back if a later statement fails.
             self.open(false)?;
         }
-        if set.local && !self.admits_local(single)? {
+        if set.local && !self.can_set_local(single)? {
             return Ok(());
         }
         match (set.assignment.name.as_deref(), set.assignment.value.as_deref()) {
             (Some(name), value) if is_transaction_mode(name) => {
-                let value =
-                    value.map_or_else(|| Settings::default().show(name).map(str::to_owned), |it| Ok(it.to_owned()))?;
+                let value = value
+                    .map_or_else(|| Settings::default().show(name).map(str::to_owned), |value| Ok(value.to_owned()))?;
                 let applies = self.transaction.in_block()
                     || self.transaction.is_in_function()
                     || transaction::in_implicit_block(&self.backend);
                 self.set_transaction_mode(name, &value, applies)
             }
-            (Some(name), value) => self.assign(name, value, set.local),
+            (Some(name), value) => self.assign_setting(name, value, set.local),
             (None, _) => {
                 self.reset_all();
                 Ok(())
@@ -161,12 +161,12 @@ impl Session {
     }
 
     /// Resolves an EXECUTE to its prepared statement and parameter values.
-    pub(crate) async fn executed(
+    pub(crate) async fn bind_execute_arguments(
         &mut self,
         execute: &ExecuteStatement,
     ) -> SqlResult<(Arc<PreparedStatement>, Vec<Datum>)> {
         let ExecuteStatement { name, arguments } = execute;
-        let prepared = self.statement(name)?;
+        let prepared = self.prepared_statement(name)?;
         let types = &prepared.plan.param_types;
         if arguments.len() != types.len() {
             return Err(SqlError::syntax(format!("wrong number of parameters for prepared statement \"{name}\""))
@@ -206,14 +206,14 @@ impl Session {
         outer: &mut Portal,
         single: bool,
     ) -> SqlResult<RunningStatement> {
-        let (prepared, params) = self.executed(execute).await?;
+        let (prepared, params) = self.bind_execute_arguments(execute).await?;
         let runs = matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_) | PlanKind::Empty);
         if !runs {
             return Err(SqlError::unsupported("EXECUTE of a statement that is no query or change"));
         }
         let (formats, is_paged, rule_rows) = (outer.formats.clone(), outer.is_paged, outer.rule_rows.clone());
         let mut portal = Portal { formats, is_paged, rule_rows, ..Portal::new(prepared, params) };
-        let started = self.start(&mut portal, single).await;
+        let started = self.start_portal(&mut portal, single).await;
         outer.rule_rows = portal.rule_rows;
         started
     }
@@ -267,33 +267,37 @@ impl Session {
     }
 
     /// Takes the table locks that a schema change needs.
-    async fn lock_changed(&mut self, statement: &SchemaStatement<'_>) -> SqlResult<()> {
+    async fn lock_changed_tables(&mut self, statement: &SchemaStatement<'_>) -> SqlResult<()> {
         match statement {
-            SchemaStatement::Ddl(statement, sql) => self.lock_for(sql, |catalog| locks::of(statement, catalog)).await?,
+            SchemaStatement::Ddl(statement, sql) => {
+                self.lock_tables_for(sql, |catalog| locks::of(statement, catalog)).await?
+            }
             SchemaStatement::Domain(alter) => {
-                self.lock_for("ALTER DOMAIN", |catalog| domain::locks(alter, catalog)).await?;
+                self.lock_tables_for("ALTER DOMAIN", |catalog| domain::locks(alter, catalog)).await?;
             }
             SchemaStatement::Materialized(change) => {
-                self.lock_for("a materialized view", |catalog| materialized::locks(change, catalog)).await?;
+                self.lock_tables_for("a materialized view", |catalog| materialized::locks(change, catalog)).await?;
             }
             SchemaStatement::Access(AccessChange::Policy(statement)) => {
                 let table = |catalog: &CatalogSnapshot| {
                     Vec::from_iter(policy::table(catalog, statement).map(|table| (table.id, Mode::AccessExclusive)))
                 };
-                self.lock_for("a policy", table).await?;
+                self.lock_tables_for("a policy", table).await?;
             }
             SchemaStatement::Publication(statement) => {
-                self.lock_for(statement.tag(), |catalog| publication::locks(statement, catalog)).await?;
+                self.lock_tables_for(statement.tag(), |catalog| publication::locks(statement, catalog)).await?;
             }
-            SchemaStatement::Drop(request) => self.lock_for("DROP", |catalog| locks::of_drop(request, catalog)).await?,
+            SchemaStatement::Drop(request) => {
+                self.lock_tables_for("DROP", |catalog| locks::of_drop(request, catalog)).await?
+            }
             SchemaStatement::Define(sql, tag) if tag.starts_with("DROP") => {
                 let tables = |catalog: &CatalogSnapshot| {
                     Request::read(catalog, sql).map(|request| locks::of_drop(&request, catalog)).unwrap_or_default()
                 };
-                self.lock_for(sql, tables).await?;
+                self.lock_tables_for(sql, tables).await?;
             }
             SchemaStatement::Define(sql, tag) if !self.gateway.plant().has(Planted::TriggerWithoutLock) => {
-                self.lock_for(tag, |catalog| locks::of_definition(sql, catalog)).await?;
+                self.lock_tables_for(tag, |catalog| locks::of_definition(sql, catalog)).await?;
             }
             SchemaStatement::Define(..)
             | SchemaStatement::Access(_)
@@ -306,34 +310,34 @@ impl Session {
     }
 
     /// Checks that the session may run a schema change, and takes its locks.
-    pub(crate) async fn begin_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
-        self.admit_change(statement).await?;
-        self.lock_changed(&statement).await
+    pub(crate) async fn begin_schema_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
+        self.admit_schema_change(statement).await?;
+        self.lock_changed_tables(&statement).await
     }
 
     /// Authorizes a schema change outside of a transaction block, and takes its table locks. For an online table
     /// rewrite, returns the ACCESS EXCLUSIVE lock without taking it; the rewrite takes it near its end.
-    async fn begin_online(&mut self, statement: SchemaStatement<'_>) -> SqlResult<Option<LateLock>> {
-        self.admit_change(statement).await?;
+    async fn begin_online_schema_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<Option<LateLock>> {
+        self.admit_schema_change(statement).await?;
         if let SchemaStatement::Ddl(ddl, sql) = statement {
             let table =
                 |catalog: &_| Vec::from_iter(locks::online(ddl, catalog).map(|id| (id, Mode::ShareUpdateExclusive)));
-            self.lock_for("ALTER TABLE", table).await?;
+            self.lock_tables_for("ALTER TABLE", table).await?;
             if locks::online(ddl, &self.snapshot()).is_some() {
                 let (tables, fence) = (Arc::clone(&self.transaction.tables), Arc::clone(&self.transaction.fence));
                 return Ok(Some(LateLock {
                     tables,
                     fence,
-                    txn: self.begun().await?,
+                    txn: self.locking_txn().await?,
                     ask: self.settings.lock_request(sql),
                 }));
             }
         }
-        self.lock_changed(&statement).await.map(|()| None)
+        self.lock_changed_tables(&statement).await.map(|()| None)
     }
 
     /// Fails with 25006 in a read-only transaction, and with 42501 if the user lacks the privileges.
-    pub(crate) async fn admit_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
+    pub(crate) async fn admit_schema_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
         self.catalog.held().await?;
         let command = match statement {
             SchemaStatement::Ddl(ddl, _) => ddl.tag(),
@@ -348,7 +352,7 @@ impl Session {
             statement,
             SchemaStatement::Role(pg::RoleStatement::SystemSetting { .. } | pg::RoleStatement::ResetSystemSettings)
         );
-        if is_alter_system { self.check_current(command) } else { self.admit_write(command, false) }?;
+        if is_alter_system { self.check_not_in_past(command) } else { self.admit_write(command, false) }?;
         statement.authorize(&self.snapshot())
     }
 
@@ -381,31 +385,31 @@ impl Session {
     ) -> SqlResult<Option<&'static str>> {
         gateway::thread::enter().await?;
         let late_lock = match single {
-            true => self.begin_online(statement).await?,
-            false => self.begin_change(statement).await.map(|()| None)?,
+            true => self.begin_online_schema_change(statement).await?,
+            false => self.begin_schema_change(statement).await.map(|()| None)?,
         };
         let txn = self.open(false)?.txn.clone();
         self.rebase();
         let base = self.catalog.of(self.backend.database.id);
         let keeps_snapshot =
             matches!(self.transaction.isolation(&self.settings)?, Isolation::RepeatableRead | Isolation::Serializable)
-                && !self.open(false)?.unread;
+                && !self.open(false)?.is_only_for_locks;
         let (settings, locks_late) = (self.timed_settings(), late_lock.is_some());
         let snapshot = txn.as_ref().filter(|_| keeps_snapshot).and_then(|txn| txn.read_ts_taken());
         let transaction = DdlTransaction { snapshot, txn, late_lock, ..self.ddl_transaction(&settings, single) };
         let open = self.open(false)?;
         let mut pending = open.pending.as_deref().cloned().unwrap_or_else(|| PendingDdl::new(&base));
-        let searched = self.searched(&pending.catalog, true);
+        let searched = self.search_path_and_role(&pending.catalog, true);
         Arc::make_mut(&mut pending.catalog).search(searched);
-        pending.facts = Arc::new(self.facts());
+        pending.facts = Arc::new(self.session_snapshot());
         let before = Arc::clone(&pending.catalog);
         statement.authorize(&before)?;
         // Refuse ALTER TABLE up front if the table has deferred constraint checks pending. Otherwise a table rewrite
         // could fail with the wrong error, on duplicates that a deferred constraint temporarily allows.
         if let SchemaStatement::Ddl(ddl @ Ddl::AlterTable(_), _) = statement {
-            self.check_tables_not_in_use(Some(ddl), (&*before, &pending), "ALTER TABLE").boxed().await?;
+            self.check_tables_not_in_use(Some(ddl), &*before, &pending, "ALTER TABLE").boxed().await?;
         }
-        let applied = self.apply(&mut pending, statement, transaction).boxed().await;
+        let applied = self.apply_schema_change(&mut pending, statement, transaction).boxed().await;
         // A failed statement may already have registered a changed type, so restore the old type definitions.
         let applied = applied.and_then(|tag| ddl::table::typed_table::check_types(&before, &pending).map(|()| tag));
         let tag = applied.and_then(|tag| object::check_changed(&before, &pending).map(|()| tag)).inspect_err(|_| {
@@ -413,16 +417,16 @@ impl Session {
                 catalog::user_types::learn(&before);
             }
         })?;
-        settle(&self.gateway, &before, &mut pending).boxed().await?;
+        update_derived_objects(&self.gateway, &before, &mut pending).boxed().await?;
         let features = ddl::cluster_version::gated_features(&before, &pending);
         self.gateway.check_cluster_version(&features).boxed().await?;
         ddl::table::placement::check(&self.gateway, &before, &pending, self.backend.database.id).boxed().await?;
         let ddl = if let SchemaStatement::Ddl(ddl, _) = statement { Some(ddl) } else { None };
-        self.check_tables_not_in_use(ddl, (&*before, &pending), tag).boxed().await?;
+        self.check_tables_not_in_use(ddl, &*before, &pending, tag).boxed().await?;
         if !self.lock_records(&pending, tag).boxed().await? {
-            return self.discard_changes(pending, &before).map(|()| None);
+            return self.discard_schema_changes(pending, &before).map(|()| None);
         }
-        self.keep_changes(pending)?;
+        self.keep_schema_changes(pending)?;
         if let Some(Ddl::Truncate(truncate)) = ddl {
             self.record_truncate(&before, truncate).boxed().await?;
         }
@@ -432,7 +436,7 @@ impl Session {
         if locks_late {
             // The ACCESS EXCLUSIVE lock was postponed to the end of an online table rewrite. Take it now, in case no
             // rewrite was needed.
-            self.lock_changed(&statement).await?;
+            self.lock_changed_tables(&statement).await?;
         }
         Ok(Some(tag))
     }
@@ -455,7 +459,11 @@ impl Session {
     }
 
     /// Discards a statement's schema changes, and deletes the rows and index entries that it has bulk-loaded.
-    pub(crate) fn discard_changes(&mut self, mut pending: PendingDdl, before: &CatalogSnapshot) -> SqlResult<()> {
+    pub(crate) fn discard_schema_changes(
+        &mut self,
+        mut pending: PendingDdl,
+        before: &CatalogSnapshot,
+    ) -> SqlResult<()> {
         if let Some(earlier) = &self.open(false)?.pending {
             pending.unpublished.retain(|id| !earlier.unpublished.contains(id));
             pending.unpublished_indexes.retain(|id| !earlier.unpublished_indexes.contains(id));
@@ -474,7 +482,7 @@ impl Session {
     }
 
     /// Makes a statement's schema changes the transaction's pending changes.
-    pub(crate) fn keep_changes(&mut self, mut pending: PendingDdl) -> SqlResult<()> {
+    pub(crate) fn keep_schema_changes(&mut self, mut pending: PendingDdl) -> SqlResult<()> {
         self.schema_changes += 1;
         catalog::user_types::learn(&pending.catalog);
         let open = self.open(false)?;
@@ -487,13 +495,13 @@ impl Session {
     }
 
     /// Runs a DDL statement, adding its changes to the uncommitted schema changes `pending`. Returns the command tag.
-    pub(crate) async fn apply(
+    pub(crate) async fn apply_schema_change(
         &mut self,
         pending: &mut PendingDdl,
         statement: SchemaStatement<'_>,
         transaction: DdlTransaction<'_>,
     ) -> SqlResult<&'static str> {
-        let (gateway, facts) = (Arc::clone(&self.gateway), Arc::clone(&pending.facts));
+        let (gateway, session_snapshot) = (Arc::clone(&self.gateway), Arc::clone(&pending.facts));
         let (tag, notices) = match statement {
             SchemaStatement::Ddl(statement, _) => {
                 let mut earlier = Vec::new();
@@ -510,11 +518,11 @@ impl Session {
             }
             SchemaStatement::Define(sql, tag @ "ALTER TYPE") if let Some(alter) = AlterStoredType::of(sql) => {
                 let before = Arc::clone(&pending.catalog);
-                self.define(pending, sql, tag).await?;
+                self.define_object(pending, sql, tag).await?;
                 let evaluator = SessionEvaluator::new(self);
                 let before_scan = |table: u32| evaluator.before_scan(table);
                 let transaction = &DdlTransaction { evaluator: &evaluator, before_scan: &before_scan, ..transaction };
-                let place = partition::DdlScope { gateway: &gateway, transaction, facts: &facts };
+                let place = partition::DdlScope { gateway: &gateway, transaction, facts: &session_snapshot };
                 return alter.follow(place, pending, &before).await.map(|()| tag);
             }
             SchemaStatement::Define(sql, tag @ "COMMENT")
@@ -522,22 +530,28 @@ impl Session {
             {
                 return self.comment_on_large_object(&name, &text).await.map(|()| tag);
             }
-            SchemaStatement::Define(sql, tag) => return self.define(pending, sql, tag).await.map(|()| tag),
+            SchemaStatement::Define(sql, tag) => return self.define_object(pending, sql, tag).await.map(|()| tag),
             SchemaStatement::Access(change) => return self.change_access(pending, change).await,
-            SchemaStatement::Publication(own) => (own.tag(), publication::run(&gateway, pending, own).await?),
-            SchemaStatement::EventTrigger(own) => return ddl::object::event_trigger::run(&gateway, pending, own).await,
-            SchemaStatement::Subscription(own, tables) => return self.change_subscription(pending, own, tables).await,
+            SchemaStatement::Publication(statement) => {
+                (statement.tag(), publication::run(&gateway, pending, statement).await?)
+            }
+            SchemaStatement::EventTrigger(statement) => {
+                return ddl::object::event_trigger::run(&gateway, pending, statement).await;
+            }
+            SchemaStatement::Subscription(statement, tables) => {
+                return self.change_subscription(pending, statement, tables).await;
+            }
             SchemaStatement::Role(statement) => self.change_roles(pending, statement).await?,
             SchemaStatement::Database(statement) => {
                 let all = self.catalog.current();
                 ("DATABASE", database::run(&gateway, pending, statement, &all).await?)
             }
             SchemaStatement::Materialized(change) => {
-                ("MATERIALIZED VIEW", materialized::run(&gateway, pending, change, &facts).await?)
+                ("MATERIALIZED VIEW", materialized::run(&gateway, pending, change, &session_snapshot).await?)
             }
             SchemaStatement::Domain(alter) => {
                 let transaction = &DdlTransaction { evaluator: &SessionEvaluator::new(self), ..transaction };
-                let place = partition::DdlScope { gateway: &gateway, transaction, facts: &facts };
+                let place = partition::DdlScope { gateway: &gateway, transaction, facts: &session_snapshot };
                 ("ALTER DOMAIN", Vec::from_iter(domain::alter(place, pending, alter).await?))
             }
         };
@@ -563,7 +577,7 @@ impl Session {
     }
 
     /// Runs DDL for views, types, functions and the like, adding its catalog changes to `pending`.
-    async fn define(&mut self, pending: &mut PendingDdl, sql: &str, tag: &str) -> SqlResult<()> {
+    async fn define_object(&mut self, pending: &mut PendingDdl, sql: &str, tag: &str) -> SqlResult<()> {
         let schema = self.temporary_schema();
         let temporary = pg::objects::temporary_relation(sql, &schema).map_err(|error| SqlError::located(error, sql))?;
         let all: Vec<String> = pending.catalog.searched().schemas().map(str::to_owned).collect();
@@ -586,9 +600,9 @@ impl Session {
             self.check_routine_settings(sql, check_bodies && makes)?;
         }
         let schemas = pending.catalog.searched().with_builtins(schemas);
-        let facts = pg::SessionSnapshot { schemas, check_bodies, ..self.facts() };
+        let session_snapshot = pg::SessionSnapshot { schemas, check_bodies, ..self.session_snapshot() };
         let sql = temporary.as_deref().unwrap_or(sql);
-        let mut defined = object::define(&self.gateway, pending, sql, &facts).await;
+        let mut defined = object::define(&self.gateway, pending, sql, &session_snapshot).await;
         let unknown = matches!(&defined, Err(error) if error.sqlstate == SqlState::UNDEFINED_TABLE);
         // A view over temporary tables becomes temporary too.
         if unknown
@@ -596,7 +610,8 @@ impl Session {
             && temporary.is_none()
             && let Some((sql, notice)) = pg::objects::view_of_temporary(sql, &schema)?
             && let Ok(notices) =
-                object::define(&self.gateway, pending, &sql, &pg::SessionSnapshot { schemas: all, ..facts }).await
+                object::define(&self.gateway, pending, &sql, &pg::SessionSnapshot { schemas: all, ..session_snapshot })
+                    .await
         {
             let notice = SqlError::notice(Severity::Notice, SqlState::SUCCESS, notice);
             defined = Ok(std::iter::once(notice).chain(notices).collect());
@@ -624,7 +639,7 @@ impl Session {
             self.settings.check_unrestricted("create temporary table")?;
             self.has_temporary = true;
         }
-        let (gateway, facts) = (&Arc::clone(&self.gateway), Arc::clone(&pending.facts));
+        let (gateway, session_snapshot) = (&Arc::clone(&self.gateway), Arc::clone(&pending.facts));
         let counters = Arc::clone(&self.transaction.cumulative.counters);
         let evaluator = match statement {
             Ddl::CreateIndex(create) if let Ok(table) = pending.catalog.relation(&create.table) => {
@@ -634,7 +649,7 @@ impl Session {
         };
         let before_scan = |table: u32| evaluator.before_scan(table);
         let transaction = &DdlTransaction { evaluator: &evaluator, before_scan: &before_scan, ..transaction };
-        let place = partition::DdlScope { gateway, transaction, facts: &facts };
+        let place = partition::DdlScope { gateway, transaction, facts: &session_snapshot };
         match statement {
             Ddl::CreateTable(create) => Box::pin(partition::create(place, pending, create, earlier)).await,
             Ddl::CreateSequence(create) => sequence::create(gateway, pending, create).await.map(Vec::from_iter),

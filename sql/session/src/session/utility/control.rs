@@ -65,10 +65,10 @@ impl Session {
             "all" => {
                 let description = |name: &str| short_description(name).map_or(Datum::Null, Datum::text);
                 let row = |(name, value): (&str, &str)| vec![Datum::text(name), Datum::text(value), description(name)];
-                self.seen_settings()?.all().map(row).collect()
+                self.settings_with_modes()?.all().map(row).collect()
             }
             "flaredb.planner_runs" => vec![vec![Datum::text(runs)]],
-            _ => vec![vec![Datum::text(self.seen_settings()?.show(name)?)]],
+            _ => vec![vec![Datum::text(self.settings_with_modes()?.show(name)?)]],
         };
         Ok(text_rows(&self.settings.format, "SHOW", rows))
     }
@@ -85,7 +85,9 @@ impl Session {
         Ok(match target {
             DiscardTarget::All => {
                 self.transaction.check_top_level("DISCARD ALL", &self.backend)?;
-                [SESSION_AUTHORIZATION, ROLE].into_iter().try_for_each(|name| self.assign(name, None, false))?;
+                [SESSION_AUTHORIZATION, ROLE]
+                    .into_iter()
+                    .try_for_each(|name| self.assign_setting(name, None, false))?;
                 self.statements.clear();
                 self.portals.clear();
                 self.backend.sequences.forget();

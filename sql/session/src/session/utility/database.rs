@@ -23,7 +23,7 @@ use crate::session::settings::identity;
 use crate::session::{Session, protocol::portal::RunningStatement};
 
 /// How long to wait for other sessions to leave a database, for example before DROP DATABASE.
-const PATIENCE: Duration = Duration::from_secs(5);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(100);
 
 impl UtilityStatement for DatabaseStatement {
@@ -87,8 +87,8 @@ impl Session {
         self.change_schema(SchemaStatement::Database(statement), true).await?;
         // Require that no other session uses the template only if it has tables or sequences to copy. Tools often stay
         // connected to the empty `template1` while they create databases.
-        let known = self.catalog.of(template.id);
-        if known.tables().next().is_some() || known.sequences().next().is_some() {
+        let template_catalog = self.catalog.of(template.id);
+        if template_catalog.tables().next().is_some() || template_catalog.sequences().next().is_some() {
             let in_use = |error: SqlError| match error.sqlstate {
                 SqlState::OBJECT_IN_USE => error.clone().with_message(format!("source {}", error.message)),
                 _ => error,
@@ -100,14 +100,14 @@ impl Session {
         Box::pin(self.copy_database(name, original, &mut records)).await.map(drop)
     }
 
-    /// Waits until no other session uses a database; `force` terminates them. Fails with 55006 after `PATIENCE`.
+    /// Waits until no other session uses a database; `force` terminates them. Fails with 55006 after `LEAVE_TIMEOUT`.
     async fn leave_database(&mut self, name: &str, force: bool) -> SqlResult<()> {
         let Ok(database) = self.snapshot().database(name) else { return Ok(()) };
         let (client, clock) = (self.gateway.client().clone(), self.gateway.config().clock.clone());
-        let (own, deadline) = (self.backend.pid, clock.now() + PATIENCE);
+        let (session_pid, deadline) = (self.backend.pid, clock.now() + LEAVE_TIMEOUT);
         loop {
             let sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
-            let others = sessions.filter(|session| session.database_id == database.id && session.pid != own);
+            let others = sessions.filter(|session| session.database_id == database.id && session.pid != session_pid);
             let others: Vec<_> = others.collect();
             others
                 .iter()

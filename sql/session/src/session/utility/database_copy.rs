@@ -58,9 +58,9 @@ impl Session {
         }
         let all = catalog_in(&mut *backup).await?;
         let database = all.database(&database).map_err(|error| {
-            let known = Vec::from_iter(all.databases().map(|known| known.name)).join(", ");
+            let names = Vec::from_iter(all.databases().map(|database| database.name)).join(", ");
             let message = format!("the backup has no database \"{database}\"");
-            error.with_message(message).with_detail(format!("Its databases are: {known}."))
+            error.with_message(message).with_detail(format!("Its databases are: {names}."))
         })?;
         self.catalog.held().await?;
         self.begin_statement("flaredb restore")?;

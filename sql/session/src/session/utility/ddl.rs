@@ -52,10 +52,10 @@ impl UtilityStatement for pg::settings::FromCurrent {
     }
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            let settings = session.seen_settings()?;
+            let settings = session.settings_with_modes()?;
             let values = self.names.iter().map(|name| settings.show(name).map(str::to_owned));
             let sql = self.with_values(&values.collect::<SqlResult<Vec<_>>>()?);
-            match super::classify(&sql, &session.facts().database)? {
+            match super::classify(&sql, &session.session_snapshot().database)? {
                 ClassifiedStatement::Utility(statement) => statement.run(session, single).await,
                 ClassifiedStatement::Command(Command::Define(tag)) => {
                     session.schema_change(SchemaStatement::Define(&sql, tag), single).await
@@ -98,9 +98,11 @@ impl UtilityStatement for WithText<Ddl> {
             }
             Ddl::AlterTable(alter) if matches!(alter.actions[..], [AlterAction::Attach(..)]) => Box::pin(async move {
                 // Only PostgreSQL's analyser knows the position of a mistake in the bound.
-                let (catalog, facts) = (session.snapshot(), session.facts());
+                let (catalog, session_snapshot) = (session.snapshot(), session.session_snapshot());
                 session.schema_change(change, single).await.map_err(|error| {
-                    mistake_in(sql, &catalog, &facts).filter(|found| found.message == error.message).unwrap_or(error)
+                    located_analyzer_error(sql, &catalog, &session_snapshot)
+                        .filter(|found| found.message == error.message)
+                        .unwrap_or(error)
                 })
             }),
             _ => Box::pin(session.schema_change(change, single)),
@@ -117,8 +119,8 @@ impl Session {
         sql: &str,
         single: bool,
     ) -> SqlResult<RunningStatement> {
-        let (catalog, facts) = (self.snapshot(), self.facts());
-        let mistake = || mistake_in(sql, &catalog, &facts);
+        let (catalog, session_snapshot) = (self.snapshot(), self.session_snapshot());
+        let mistake = || located_analyzer_error(sql, &catalog, &session_snapshot);
         if create.columns.iter().any(|column| matches!(column.value, Some(ColumnValue::Generated(_)))) {
             let is_of_clause =
                 |error: &SqlError| matches!(error.sqlstate.0, "42601" | "42P10" | "42P17" | "42P20" | "42803");
@@ -155,9 +157,9 @@ impl Session {
             (Err(error), _) if !alter.if_exists => return Err(error),
             _ => return Ok(done),
         };
-        let waiter = self.begun().await?;
-        let (gateway, ask) = (Arc::clone(&self.gateway), self.settings.lock_request(sql));
-        self.guard().run(gateway.users_ended(parent.id, &waiter, &ask)).await?;
+        let waiter = self.locking_txn().await?;
+        let (gateway, lock_request) = (Arc::clone(&self.gateway), self.settings.lock_request(sql));
+        self.guard().run(gateway.users_ended(parent.id, &waiter, &lock_request)).await?;
         self.rollback();
         let catalog = self.snapshot();
         let present_name = |kind: &str, table: &catalog::Table| match catalog.by_id(table.id) {
@@ -183,7 +185,7 @@ impl Session {
         let (mut indexes, mut comments) = (Vec::new(), Vec::new());
         for like in create.likes.iter().filter(|_| !(exists && create.if_not_exists)) {
             let copy = definition::of_like(&self.snapshot(), like, &name).map_err(|error| {
-                let found = mistake_in(sql, &self.snapshot(), &self.facts());
+                let found = located_analyzer_error(sql, &self.snapshot(), &self.session_snapshot());
                 found.filter(|found| found.message == error.message).unwrap_or(error)
             })?;
             let at = like.position + whole.columns.len() - create.columns.len();
@@ -211,14 +213,19 @@ impl Session {
     /// there is no schema to create the table in.
     pub(in crate::session) fn new_relation(&self, create: &CreateTable) -> SqlResult<(RelationName, bool)> {
         let catalog = self.snapshot();
-        let schema =
-            catalog.seen_from(self.searched(&catalog, true)).creation_schema(&create.name, create.temporary)?;
+        let schema = catalog
+            .seen_from(self.search_path_and_role(&catalog, true))
+            .creation_schema(&create.name, create.temporary)?;
         Ok((RelationName::qualified(&schema, &create.name.name), catalog.has_relation(&schema, &create.name.name)))
     }
 }
 
 /// Returns the error that PostgreSQL's analyser finds in CREATE TABLE or ALTER TABLE, if it has a position.
-fn mistake_in(sql: &str, catalog: &catalog::CatalogSnapshot, facts: &pg::SessionSnapshot) -> Option<SqlError> {
-    let error = catalog::analyzer_catalog::of(sql, catalog).ok()?.mistake_in_table(sql, facts)?;
+fn located_analyzer_error(
+    sql: &str,
+    catalog: &catalog::CatalogSnapshot,
+    session_snapshot: &pg::SessionSnapshot,
+) -> Option<SqlError> {
+    let error = catalog::analyzer_catalog::of(sql, catalog).ok()?.mistake_in_table(sql, session_snapshot)?;
     Some(SqlError::located(error, sql)).filter(|error| error.position.is_some())
 }

@@ -56,7 +56,7 @@ pub(crate) struct CommandFrame {
 }
 
 /// Returns the error for a function that is called outside of `place` (39P03).
-fn misplaced(function: &str, place: &str) -> SqlError {
+fn outside_of_trigger(function: &str, place: &str) -> SqlError {
     SqlError::new(SqlState("39P03"), format!("{function}() can only be called in {place} event trigger function"))
 }
 
@@ -77,22 +77,22 @@ impl RoutineState {
         self.ddl_commands.last_mut().ok_or_else(|| SqlError::internal("no DDL command runs"))
     }
 
-    /// Returns the command whose event triggers are running, if the event is `wanted`.
-    fn firing_command(&self, wanted: Option<DdlEvent>) -> Option<&CommandFrame> {
+    /// Returns the command whose event triggers are running, if the event is `required`.
+    fn firing_command(&self, required: Option<DdlEvent>) -> Option<&CommandFrame> {
         let frame = self.ddl_commands.last()?;
-        frame.event.filter(|event| wanted.is_none_or(|wanted| wanted == *event)).map(|_| frame)
+        frame.event.filter(|event| required.is_none_or(|required| required == *event)).map(|_| frame)
     }
 
     /// Implements `pg_event_trigger_dropped_objects`, which is called `name`.
     pub(crate) fn dropped_objects(&self, name: &str) -> SqlResult<Rows> {
         let dropped = self.firing_command(Some(DdlEvent::SqlDrop)).and_then(|frame| frame.dropped.as_ref());
-        dropped.ok_or_else(|| misplaced(name, "a sql_drop"))?.rows()
+        dropped.ok_or_else(|| outside_of_trigger(name, "a sql_drop"))?.rows()
     }
 
     /// Implements `pg_event_trigger_table_rewrite_oid` and `pg_event_trigger_table_rewrite_reason`.
     pub(crate) fn table_rewrite(&self, name: &str) -> SqlResult<Datum> {
         let frame = self.firing_command(Some(DdlEvent::TableRewrite));
-        let (table, reasons) = frame.ok_or_else(|| misplaced(name, "a table_rewrite"))?.rewrites.current;
+        let (table, reasons) = frame.ok_or_else(|| outside_of_trigger(name, "a table_rewrite"))?.rewrites.current;
         Ok(if name.ends_with("oid") { Datum::Oid(table) } else { Datum::Int4(reasons) })
     }
 }
@@ -126,14 +126,14 @@ impl Session {
         };
         let frames = &self.transaction.routines.ddl_commands;
         if frames.last().is_some_and(|frame| frame.tag == "CREATE SCHEMA" && frame.event.is_none()) {
-            let (done, executed) = self.run_and_record(portal, (&parsed, &command), false).await?;
+            let (done, executed) = self.run_and_record(portal, &parsed, &command, false).await?;
             self.transaction.routines.command_frame()?.executed.push(executed);
             return Ok(done);
         }
         let (depth, checkpoint, mut retries) = (frames.len(), self.checkpoint(), 0);
         loop {
             self.transaction.routines.ddl_commands.push(CommandFrame { tag: command.tag, ..CommandFrame::default() });
-            let result = self.run_between_events(portal, (&parsed, &command), single).await;
+            let result = self.run_between_events(portal, &parsed, &command, single).await;
             self.transaction.routines.ddl_commands.truncate(depth);
             match result {
                 Err(error)
@@ -153,7 +153,8 @@ impl Session {
     async fn run_between_events(
         &mut self,
         portal: &mut Portal,
-        (parsed, command): (&ParsedStatement, &DdlCommand),
+        parsed: &ParsedStatement,
+        command: &DdlCommand,
         single: bool,
     ) -> SqlResult<RunningStatement> {
         let (tag, is_apart) = (command.tag, single && command.is_concurrent);
@@ -172,7 +173,7 @@ impl Session {
             true => Some(self.objects_to_drop(parsed, command).await?),
             false => None,
         };
-        let (done, executed) = self.run_and_record(portal, (parsed, command), is_apart).await?;
+        let (done, executed) = self.run_and_record(portal, parsed, command, is_apart).await?;
         self.fire_remaining_rewrites()?;
         let frame = self.transaction.routines.command_frame()?;
         frame.dropped = named.map(|named| executed.dropped(named)).filter(|dropped| !dropped.is_empty());
@@ -191,7 +192,8 @@ impl Session {
     async fn run_and_record(
         &mut self,
         portal: &mut Portal,
-        (parsed, command): (&ParsedStatement, &DdlCommand),
+        parsed: &ParsedStatement,
+        command: &DdlCommand,
         single: bool,
     ) -> SqlResult<(RunningStatement, ExecutedCommand)> {
         let (before, earlier) = (self.snapshot(), self.outbox.notice_count());
@@ -224,7 +226,7 @@ impl Session {
             return Ok(Vec::new());
         }
         if !command.is_concurrent {
-            self.begin_change(SchemaStatement::Define(parsed.text(), command.tag)).await?;
+            self.begin_schema_change(SchemaStatement::Define(parsed.text(), command.tag)).await?;
         }
         Ok(Request::read(&self.snapshot(), parsed.text()).map(|request| request.named).unwrap_or_default())
     }
@@ -251,7 +253,8 @@ impl Session {
             // A concurrent build publishes its index at once. On a partitioned table it is refused before that.
             Ddl::CreateIndex(create) => {
                 let catalog = self.snapshot();
-                let concurrently = catalog.relation(&create.table).is_ok_and(|own| own.family.partitioned_by.is_some());
+                let concurrently =
+                    catalog.relation(&create.table).is_ok_and(|indexed| indexed.family.partitioned_by.is_some());
                 Ddl::CreateIndex(CreateIndex { concurrently, ..create })
             }
             detach @ Ddl::AlterTable(_) => detach,
@@ -283,8 +286,10 @@ impl Session {
 
     /// Implements `pg_event_trigger_ddl_commands`, which is called `name`.
     pub(crate) fn executed_commands(&self, name: &str) -> SqlResult<Rows> {
-        let (frame, now) =
-            (self.transaction.routines.firing_command(None).ok_or_else(|| misplaced(name, "an"))?, self.snapshot());
+        let (frame, now) = (
+            self.transaction.routines.firing_command(None).ok_or_else(|| outside_of_trigger(name, "an"))?,
+            self.snapshot(),
+        );
         Ok(frame.executed.iter().map(|command| command.rows(&now)).collect::<SqlResult<Vec<_>>>()?.concat())
     }
 }

@@ -55,7 +55,7 @@ impl UtilityStatement for Maintenance {
                 return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             }
             let catalog = session.snapshot();
-            self.kept.iter().try_for_each(|kept| check(&catalog, kept))?;
+            self.kept.iter().try_for_each(|target| check_target(&catalog, target))?;
             if let (CLUSTER, [target]) = (self.tag, &self.kept[..]) {
                 session.choose_cluster_index(target, self.index.as_deref()).await?;
             }
@@ -72,7 +72,7 @@ impl UtilityStatement for Maintenance {
 
 /// Returns the tables that a VACUUM, ANALYZE or CLUSTER works on: the named ones with their partitions, or all if none
 /// is named. The flag is true for a table that the statement names itself. The list has the named columns.
-fn tables<'a>(statement: &'a Maintenance, catalog: &CatalogSnapshot) -> Vec<(Table, bool, &'a [String])> {
+fn target_tables<'a>(statement: &'a Maintenance, catalog: &CatalogSnapshot) -> Vec<(Table, bool, &'a [String])> {
     if statement.kept.is_empty() {
         let is_meant = |table: &&Table| match statement.tag {
             "CHECKPOINT" => false,
@@ -120,8 +120,8 @@ impl Session {
         single: bool,
     ) -> SqlResult<()> {
         let (mut parents, mut partitioned) = (Vec::new(), Vec::new());
-        for (table, is_named, columns) in tables(statement, catalog) {
-            let is_analysed = self.maintain(statement, &table, is_named, columns).await?;
+        for (table, is_named, columns) in target_tables(statement, catalog) {
+            let is_analysed = self.maintain_table(statement, &table, is_named, columns).await?;
             partitioned.extend((is_analysed && table.family.partitioned_by.is_some()).then_some(table.id));
             if is_analysed && !table.family.children.is_empty() {
                 parents.push((table.id, columns));
@@ -142,7 +142,7 @@ impl Session {
 
     /// Runs VACUUM, ANALYZE or CLUSTER on one table. Skips the table if the user may not maintain it, if it was
     /// dropped, or if it is locked and the statement says SKIP_LOCKED. Returns whether it was analysed.
-    async fn maintain(
+    async fn maintain_table(
         &mut self,
         statement: &Maintenance,
         table: &Table,
@@ -162,13 +162,14 @@ impl Session {
         }
         let rewrites = statement.full || statement.tag == CLUSTER;
         let mode = if rewrites { Mode::AccessExclusive } else { Mode::ShareUpdateExclusive };
-        let ask = TableLockRequest { wait: !statement.skip_locked, ..self.settings.lock_request(statement.tag) };
-        self.check_current(statement.tag)?;
+        let lock_request =
+            TableLockRequest { wait: !statement.skip_locked, ..self.settings.lock_request(statement.tag) };
+        self.check_not_in_past(statement.tag)?;
         self.catalog.held().await?;
         let locked = if table_locks::is_uncommitted(&self.catalog, table.id) {
             Ok(())
         } else {
-            self.lock_id((table.id, name), mode, &ask).await
+            self.lock_table_by_id(table.id, name, mode, &lock_request).await
         };
         self.rebase();
         if rewrites && locked.is_ok() && self.snapshot().by_id(table.id).is_some_and(|now| now.shows_missing_values()) {
@@ -176,7 +177,7 @@ impl Session {
         }
         let exists = self.snapshot().by_id(table.id).is_some();
         let (state, reason) = match locked {
-            Err(error) if !ask.wait && error.sqlstate == SqlState::LOCK_NOT_AVAILABLE => {
+            Err(error) if !lock_request.wait && error.sqlstate == SqlState::LOCK_NOT_AVAILABLE => {
                 (SqlState::LOCK_NOT_AVAILABLE, "lock not available")
             }
             Ok(()) if !exists => (SqlState::UNDEFINED_TABLE, "relation no longer exists"),
@@ -230,7 +231,7 @@ impl Session {
         let Some(mut new) = pending.catalog.by_id(id).map(|table| foreign_key::next(table)) else { return Ok(()) };
         change(&mut new);
         pending.put(Arc::new(new));
-        self.keep_changes(pending)
+        self.keep_schema_changes(pending)
     }
 
     /// Samples a table and its inheritance children. The caller handles partitions separately.
@@ -238,7 +239,7 @@ impl Session {
         let locks = |catalog: &CatalogSnapshot| {
             Vec::from_iter(catalog.visible_descendants(id).iter().map(|member| (member.id, Mode::AccessShare)))
         };
-        self.lock_for("ANALYZE", locks).await?;
+        self.lock_tables_for("ANALYZE", locks).await?;
         let (catalog, statistics) = (self.snapshot(), Arc::clone(self.gateway.statistics()));
         let options = self.analyze_options(columns)?;
         for table in catalog.visible_descendants(id) {
@@ -258,7 +259,10 @@ impl Session {
 }
 
 /// Fails with 42P01 or 42703 if a named table or column does not exist.
-fn check(catalog: &CatalogSnapshot, MaintenanceTarget { table: name, columns }: &MaintenanceTarget) -> SqlResult<()> {
+fn check_target(
+    catalog: &CatalogSnapshot,
+    MaintenanceTarget { table: name, columns }: &MaintenanceTarget,
+) -> SqlResult<()> {
     match catalog.resolve(name.0.as_deref(), &name.1) {
         Ok(table) => match columns.iter().find(|column| table.position(column).is_none()) {
             Some(column) => Err(SqlError::undefined_column(column, &table.name)),

@@ -45,7 +45,7 @@ impl UtilityStatement for Refresh {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             session.open(false)?;
-            session.refresh(&self.name, self.concurrently, self.with_data).await?;
+            session.refresh_materialized_view(&self.name, self.concurrently, self.with_data).await?;
             if single {
                 session.commit().await?;
             }
@@ -57,14 +57,14 @@ impl UtilityStatement for Refresh {
 impl Session {
     async fn create_materialized(&mut self, create: &CreateTableAs) -> SqlResult<String> {
         const EMPTY: &str = "CREATE MATERIALIZED VIEW";
-        let made = self.make_and_fill(create, (&[], &[]), true).await?;
-        Ok(if let CreateAsOutcome::Filled(count) = made { format!("SELECT {count}") } else { EMPTY.to_owned() })
+        let outcome = self.make_and_fill(create, &[], &[], true).await?;
+        Ok(if let CreateAsOutcome::Filled(count) = outcome { format!("SELECT {count}") } else { EMPTY.to_owned() })
     }
 
     /// Runs a statement, and returns its first value. An error does not end the transaction by itself.
     fn first_value(&mut self, sql: &str) -> SqlResult<Option<Value>> {
         loop {
-            let mut statement = QueryStatement::analyze(sql, &self.snapshot(), &[], &self.facts())?;
+            let mut statement = QueryStatement::analyze(sql, &self.snapshot(), &[], &self.session_snapshot())?;
             let (Some(query), mut first) = (statement.queries.pop(), None) else { return Ok(None) };
             if self.lock_query(&query)? {
                 self.run_query(&query, Vec::new(), Default::default(), |executor, _| {
@@ -97,7 +97,12 @@ impl Session {
         Err(SqlError::new(SqlState::CARDINALITY_VIOLATION, message).with_detail(format!("Row: {row}")))
     }
 
-    async fn refresh(&mut self, name: &RelationName, concurrently: bool, with_data: bool) -> SqlResult<()> {
+    async fn refresh_materialized_view(
+        &mut self,
+        name: &RelationName,
+        concurrently: bool,
+        with_data: bool,
+    ) -> SqlResult<()> {
         let snapshot = self.snapshot();
         let table = materialized::resolve(&snapshot, name).map_err(|error| match error.sqlstate {
             SqlState::WRONG_OBJECT_TYPE => SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, error.message.as_str()),
@@ -135,7 +140,7 @@ impl Session {
         let depth = self.enter_restricted(snapshot.protection(&Securable::table(&table)).owner)?;
         let filled = match (concurrently, with_data) {
             (true, _) => self.replace_rows(&shown, &query),
-            (false, true) => self.fill(format!("INSERT INTO {shown} {query}"), (&[], &[])).await.map(drop),
+            (false, true) => self.fill_table(format!("INSERT INTO {shown} {query}"), &[], &[]).await.map(drop),
             (false, false) => Ok(()),
         };
         // A deferred trigger would run as the user who commits.

@@ -132,6 +132,6 @@ impl UtilityStatement for SetStatement {
         LogClass::All
     }
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(async move { session.set(self, single).map(|()| RunningStatement::done(self.tag)) })
+        Box::pin(async move { session.run_set(self, single).map(|()| RunningStatement::done(self.tag)) })
     }
 }

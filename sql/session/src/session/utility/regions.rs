@@ -44,7 +44,7 @@ impl Session {
         if let Some(table) = table {
             self.snapshot().check_owner(&Securable::table(&table))?;
             let keys = split_keys_of(&self.gateway, &self.settings.format, &mut self.outbox, &table, split)?;
-            self.cut(keys).await?;
+            self.split_at_keys(keys).await?;
         }
         Ok(RunningStatement::done(tag))
     }
@@ -57,8 +57,8 @@ impl Session {
             split_keys::keys(&described, None, &split.borders, env)
         })?;
         let is_there = |session: &Session| {
-            let known = session.snapshot().table(&described.schema, &described.name).cloned();
-            known.map(|table: Table| table.id)
+            let existing = session.snapshot().table(&described.schema, &described.name).cloned();
+            existing.map(|table: Table| table.id)
         };
         let before = is_there(self);
         let created =
@@ -67,7 +67,7 @@ impl Session {
         match snapshot.table(&described.schema, &described.name).cloned() {
             Some(table) if before.is_none() => {
                 let keys = split_keys_of(&self.gateway, &self.settings.format, &mut self.outbox, &table, split)?;
-                if let Err(error) = self.cut(keys).await {
+                if let Err(error) = self.split_at_keys(keys).await {
                     let message = format!("the table was created and its regions were not split: {}", error.message);
                     self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
                 }
@@ -79,7 +79,7 @@ impl Session {
     }
 
     /// Asks PD to split regions at `keys`, and waits until each key is a region boundary.
-    async fn cut(&mut self, keys: Vec<Bytes>) -> SqlResult<()> {
+    async fn split_at_keys(&mut self, keys: Vec<Bytes>) -> SqlResult<()> {
         guarded(self, split_at(self.gateway.config().clone(), keys)).await
     }
 }

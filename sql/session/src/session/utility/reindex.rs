@@ -42,9 +42,9 @@ impl UtilityStatement for Reindex {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             check_single(single || !self.concurrently, "CONCURRENTLY")?;
-            session.check_current(TAG)?;
+            session.check_not_in_past(TAG)?;
             session.catalog.held().await?;
-            for selection in session.selections(self, single)? {
+            for selection in session.indexes_to_rebuild(self, single)? {
                 session.reindex(&selection, self.concurrently).await?;
                 if single {
                     session.commit().await?;
@@ -72,8 +72,8 @@ fn named_table<'a>(catalog: &'a CatalogSnapshot, name: &pg::TableName, is_index:
         (Class::Index, true) => catalog.table_of_index(schema, &name.1),
         (Class::Table | Class::MaterializedView, false) => catalog.resolve(schema, &name.1).ok(),
         _ => {
-            let wanted = if is_index { "an index" } else { "a table or materialized view" };
-            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not {wanted}", name.1)));
+            let expected = if is_index { "an index" } else { "a table or materialized view" };
+            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not {expected}", name.1)));
         }
     };
     catalog.check_owner(&found).map(|()| table)
@@ -88,7 +88,7 @@ fn concurrently_on_system() -> SqlError {
 /// which the index is skipped, or fails with 0A000 for a named index of an exclusion constraint.
 fn skip_warning(table: &TableDescriptor, codec: &IndexCodec, is_named: bool) -> SqlResult<Option<SqlError>> {
     let index = &codec.descriptor;
-    let kind = match table.exclusions().any(|(own, _)| own.id == index.id) {
+    let kind = match table.exclusions().any(|(excluding, _)| excluding.id == index.id) {
         true if is_named => {
             let message = "concurrent index creation for exclusion constraints is not supported";
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
@@ -103,7 +103,7 @@ fn skip_warning(table: &TableDescriptor, codec: &IndexCodec, is_named: bool) -> 
 
 impl Session {
     /// Returns the indexes that a statement rebuilds, by table.
-    fn selections(&mut self, statement: &Reindex, single: bool) -> SqlResult<Vec<Selection>> {
+    fn indexes_to_rebuild(&mut self, statement: &Reindex, single: bool) -> SqlResult<Vec<Selection>> {
         let catalog = self.snapshot();
         let tables = catalog.tables().filter(|table| !catalog.is_other_temporary(table));
         let whole = |table: &Table| (table.id, None);
@@ -123,7 +123,7 @@ impl Session {
                 Ok(match table.index_id(&name.1).filter(|_| is_index) {
                     Some(index) => {
                         let tree = catalog::dependency::index_tree(&catalog, table, index);
-                        tree.into_iter().map(|(member, own)| (member, Some(vec![own]))).collect()
+                        tree.into_iter().map(|(member, member_index)| (member, Some(vec![member_index]))).collect()
                     }
                     None => catalog.with_partitions(table.id).into_iter().map(whole).collect(),
                 })
@@ -167,7 +167,7 @@ impl Session {
             return self.schema_change(super::command::SchemaStatement::Ddl(&rebuild, TAG), false).await.map(drop);
         }
         let mode = if concurrently { Mode::ShareUpdateExclusive } else { Mode::Share };
-        self.lock_for(TAG, |_| vec![(*id, mode)]).await?;
+        self.lock_tables_for(TAG, |_| vec![(*id, mode)]).await?;
         let Some(table) = self.snapshot().by_id(*id).cloned() else { return Ok(()) };
         let (gateway, target) = (Arc::clone(&self.gateway), &Target::new(table));
         for index in &target.indexes {
@@ -179,10 +179,11 @@ impl Session {
                 }
                 _ => {
                     self.backend.begins_progress("REINDEX CONCURRENTLY", *id, index.descriptor.id);
-                    let (holder, ask) = (self.begun().await?, self.settings.lock_request(TAG));
+                    let (holder, lock_request) = (self.locking_txn().await?, self.settings.lock_request(TAG));
                     let (guard, evaluator) = (self.guard(), &SessionEvaluator::for_indexes(self, &target.table));
-                    let built =
-                        guard.run(Rebuild { target, index, evaluator }.concurrently(&gateway, &holder, &ask)).await;
+                    let built = guard
+                        .run(Rebuild { target, index, evaluator }.concurrently(&gateway, &holder, &lock_request))
+                        .await;
                     if built.is_err() && !index.descriptor.public {
                         abandon_build(&gateway, *id, index.descriptor.id).await;
                     }
@@ -215,7 +216,7 @@ impl Session {
         let (table, index) = (&target.table, &codec.descriptor);
         self.backend.begins_progress(TAG, table.id, index.id);
         let (reader, filling) = self.newest_reader(&[table.id]).await?;
-        let locking = Some(self.locking(TAG)?).filter(|_| !reader.is_unpublished(table.storage_id));
+        let locking = Some(self.row_locking(TAG)?).filter(|_| !reader.is_unpublished(table.storage_id));
         let txn = reader.txn(table.storage_id);
         let (guard, evaluator) = (self.guard(), &SessionEvaluator::for_indexes(self, &target.table));
         guard.run(Rebuild { target, index: codec, evaluator }.within(txn, locking.as_ref())).await?;

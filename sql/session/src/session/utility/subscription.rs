@@ -63,7 +63,7 @@ impl Session {
         statement: &SubscriptionStatement,
         single: bool,
     ) -> SqlResult<RunningStatement> {
-        self.admit_change(SchemaStatement::Subscription(statement, None)).await?;
+        self.admit_schema_change(SchemaStatement::Subscription(statement, None)).await?;
         let creates_slot = matches!(&statement.action, SubscriptionAction::Create { options, .. } if options.create_slot != Some(false));
         if creates_slot {
             self.transaction.check_top_level("CREATE SUBSCRIPTION ... WITH (create_slot = true)", &self.backend)?;
@@ -79,13 +79,13 @@ impl Session {
             (object, _) => object?,
         };
         self.gateway.check_cluster_version(&[Feature::LogicalReplication]).await?;
-        let own = object.subscription().cloned().unwrap_or_default();
-        self.check_subscription(statement, (object.id, &own)).await?;
-        if let (SubscriptionAction::Drop { .. }, Some(slot)) = (&statement.action, &own.slot_name) {
-            return self.drop_with_slot(statement, (object.id, &own, slot), single).await;
+        let subscription = object.subscription().cloned().unwrap_or_default();
+        self.check_subscription(statement, object.id, &subscription).await?;
+        if let (SubscriptionAction::Drop { .. }, Some(slot)) = (&statement.action, &subscription.slot_name) {
+            return self.drop_with_slot(statement, object.id, &subscription, slot, single).await;
         }
         if statement.fetches_tables().is_some() {
-            return self.change_with_tables(statement, &own, (creates_slot, single)).await;
+            return self.change_with_tables(statement, &subscription, creates_slot, single).await;
         }
         let done = self.schema_change(SchemaStatement::Subscription(statement, None), single).await?;
         if matches!(statement.action, SubscriptionAction::Create { .. }) {
@@ -96,15 +96,16 @@ impl Session {
         Ok(done)
     }
 
-    /// Makes the checks of a statement that the catalog alone cannot make. `own` is the subscription afterwards.
+    /// Makes the checks of a statement that the catalog alone cannot make. `subscription` is the subscription afterwards.
     async fn check_subscription(
         &mut self,
         statement: &SubscriptionStatement,
-        (id, own): (u32, &Subscription),
+        id: u32,
+        subscription: &Subscription,
     ) -> SqlResult<()> {
         match &statement.action {
             SubscriptionAction::Create { .. } | SubscriptionAction::SetConnection(_) => {
-                self.node.publishers().into_iter().try_for_each(|connector| connector.check(&own.connection))
+                self.node.publishers().into_iter().try_for_each(|connector| connector.check(&subscription.connection))
             }
             SubscriptionAction::Refresh(_) => {
                 self.transaction.check_top_level("ALTER SUBSCRIPTION ... REFRESH", &self.backend)
@@ -112,7 +113,7 @@ impl Session {
             SubscriptionAction::ChangePublications(..) if statement.fetches_tables().is_some() => {
                 self.transaction.check_top_level("ALTER SUBSCRIPTION with refresh", &self.backend)
             }
-            SubscriptionAction::Drop { .. } if own.slot_name.is_some() => {
+            SubscriptionAction::Drop { .. } if subscription.slot_name.is_some() => {
                 self.transaction.check_top_level("DROP SUBSCRIPTION", &self.backend)
             }
             SubscriptionAction::Skip(_) if !self.snapshot().is_superuser() => {
@@ -121,7 +122,8 @@ impl Session {
             SubscriptionAction::Skip(Some(_)) => {
                 let client = self.gateway.client().clone();
                 let Some(origin) = origin::find(&client.begin().await?, &origin_name(id)).await? else { return Ok(()) };
-                let (skipped, applied) = (Lsn(own.skip_lsn), Lsn(origin.newest_progress(&client).await?.remote_lsn));
+                let (skipped, applied) =
+                    (Lsn(subscription.skip_lsn), Lsn(origin.newest_progress(&client).await?.remote_lsn));
                 let message = format!("skip WAL location (LSN {skipped}) must be greater than origin LSN {applied}");
                 if skipped < applied { Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)) } else { Ok(()) }
             }
@@ -129,28 +131,29 @@ impl Session {
         }
     }
 
-    async fn connect_publisher(&mut self, name: &str, own: &Subscription) -> SqlResult<Publisher> {
+    async fn connect_publisher(&mut self, name: &str, subscription: &Subscription) -> SqlResult<Publisher> {
         let (connector, guard) = (self.node.publishers().cloned(), self.guard());
-        guard.run(Publisher::connect(connector.as_deref(), &own.connection, name)).await
+        guard.run(Publisher::connect(connector.as_deref(), &subscription.connection, name)).await
     }
 
     /// Runs a statement that asks the publisher for its tables, and that may create the subscription's slot.
     async fn change_with_tables(
         &mut self,
         statement: &SubscriptionStatement,
-        own: &Subscription,
-        (creates_slot, single): (bool, bool),
+        subscription: &Subscription,
+        creates_slot: bool,
+        single: bool,
     ) -> SqlResult<RunningStatement> {
-        let (mut publisher, guard) = (self.connect_publisher(&statement.name, own).await?, self.guard());
-        let missing = guard.run(publisher.missing_publications(&own.publications)).await?;
+        let (mut publisher, guard) = (self.connect_publisher(&statement.name, subscription).await?, self.guard());
+        let missing = guard.run(publisher.missing_publications(&subscription.publications)).await?;
         if !missing.is_empty() && !matches!(statement.action, SubscriptionAction::Refresh(_)) {
             let (noun, verb) = if missing.len() == 1 { ("publication", "does") } else { ("publications", "do") };
             let message = format!("{noun} \"{}\" {verb} not exist on the publisher", missing.join("\", \""));
             self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::UNDEFINED_OBJECT, message));
         }
-        let names = guard.run(publisher.tables(&own.publications)).await?;
+        let names = guard.run(publisher.tables(&subscription.publications)).await?;
         let tables = local_tables(&self.snapshot(), &names)?;
-        let slot = own.slot_name.as_deref().filter(|_| creates_slot);
+        let slot = subscription.slot_name.as_deref().filter(|_| creates_slot);
         if let Some(slot) = slot {
             guard.run(publisher.create_slot(slot)).await?;
             self.outbox
@@ -171,10 +174,12 @@ impl Session {
     async fn drop_with_slot(
         &mut self,
         statement: &SubscriptionStatement,
-        (id, own, slot): (u32, &Subscription, &str),
+        id: u32,
+        subscription: &Subscription,
+        slot: &str,
         single: bool,
     ) -> SqlResult<RunningStatement> {
-        let mut publisher = self.connect_publisher(&statement.name, own).await.map_err(|error| {
+        let mut publisher = self.connect_publisher(&statement.name, subscription).await.map_err(|error| {
             let cause = error.message.trim_start_matches("could not connect to the publisher: ");
             let message =
                 format!("could not connect to publisher when attempting to drop replication slot \"{slot}\": {cause}");
@@ -183,7 +188,7 @@ impl Session {
                  SET (slot_name = NONE) to disassociate it from the slot.",
             )
         })?;
-        let (client, holder, guard) = (self.gateway.client().clone(), self.holder(), self.guard());
+        let (client, holder, guard) = (self.gateway.client().clone(), self.origin_holder(), self.guard());
         let origin = origin::find(&client.begin().await?, &origin_name(id)).await?;
         let dropped = async {
             if let Some(origin) = &origin {

@@ -63,9 +63,9 @@ fn depends_on_definition(scan: &Scan, new: &TableDescriptor) -> bool {
     let is_read = |at: usize| scan.columns.iter().any(|(_, column)| *column == ScanColumn::Column(at));
     let is_kept = |at: usize| {
         let column = &old.columns[at];
-        new.columns.iter().any(|own| own.id == column.id && own.column_type == column.column_type)
+        new.columns.iter().any(|other| other.id == column.id && other.column_type == column.column_type)
     };
-    let has_new_column = new.visible().any(|(_, column)| old.columns.iter().all(|own| own.id != column.id));
+    let has_new_column = new.visible().any(|(_, column)| old.columns.iter().all(|other| other.id != column.id));
     old.visible().any(|(at, _)| is_read(at) && !is_kept(at))
         || (has_new_column && old.visible().all(|(at, _)| is_read(at)))
 }
@@ -114,10 +114,10 @@ impl RoutineState {
     /// that a `table_rewrite` trigger sees the new definitions of its command.
     pub(crate) fn described_catalog(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
         self.firing_rewrites().fold(catalog, |catalog, rewrites| {
-            let mut known = rewrites.catalogs.lock();
-            known.take_if(|[base, _]| !Arc::ptr_eq(base, &catalog));
+            let mut cached = rewrites.catalogs.lock();
+            cached.take_if(|[base, _]| !Arc::ptr_eq(base, &catalog));
             let derive = || [Arc::clone(&catalog), Arc::new(rewrites.dry_run.applied_to(&catalog))];
-            Arc::clone(&known.get_or_insert_with(derive)[1])
+            Arc::clone(&cached.get_or_insert_with(derive)[1])
         })
     }
 
@@ -172,15 +172,16 @@ impl Session {
         let Ok(Some(Utility::Ddl(ddl))) = Utility::of(parsed, &self.backend.database.name) else { return Ok(None) };
         let Ddl::AlterTable(alter) = &*ddl else { return Ok(None) };
         let statement = SchemaStatement::Ddl(&ddl, parsed.text());
-        self.begin_change(statement).await?;
+        self.begin_schema_change(statement).await?;
         let catalog = self.snapshot();
         let Some(table) = alter_table::table(&catalog, alter) else { return Ok(None) };
         let zone = &self.settings.format.time_zone;
-        let rewrites = rewrite_reason::of(&catalog, (table, alter.only), &alter.actions, &self.facts(), zone);
+        let rewrites =
+            rewrite_reason::of(&catalog, (table, alter.only), &alter.actions, &self.session_snapshot(), zone);
         if rewrites.is_empty() {
             return Ok(None);
         }
-        self.check_tables_not_in_use(Some(&*ddl), (&*catalog, &PendingDdl::new(&catalog)), "ALTER TABLE").await?;
+        self.check_tables_not_in_use(Some(&*ddl), &*catalog, &PendingDdl::new(&catalog), "ALTER TABLE").await?;
         Ok(Some((rewrites.into(), self.dry_run(statement).await?)))
     }
 
@@ -191,16 +192,18 @@ impl Session {
         sql: &str,
     ) -> SqlResult<Option<(VecDeque<TableRewrite>, DryRun)>> {
         let statement = SchemaStatement::Define(sql, "ALTER TYPE");
-        self.begin_change(statement).await?;
+        self.begin_schema_change(statement).await?;
         if !alter.alters_typed_tables(&self.snapshot()) {
             return Ok(None);
         }
         let dry_run = self.dry_run(statement).await?;
-        let (catalog, facts, zone) = (self.snapshot(), self.facts(), &self.settings.format.time_zone);
+        let (catalog, session_snapshot, zone) =
+            (self.snapshot(), self.session_snapshot(), &self.settings.format.time_zone);
         let (mut tables, actions) = alter.typed_table_changes([&*catalog, &dry_run.applied_to(&catalog)])?;
         tables.sort_by_key(|table| table.id);
-        let rewrites =
-            tables.iter().flat_map(|table| rewrite_reason::of(&catalog, (table, false), &actions, &facts, zone));
+        let rewrites = tables
+            .iter()
+            .flat_map(|table| rewrite_reason::of(&catalog, (table, false), &actions, &session_snapshot, zone));
         let rewrites = VecDeque::from_iter(rewrites);
         Ok((!rewrites.is_empty()).then_some((rewrites, dry_run)))
     }

@@ -41,7 +41,7 @@ impl Session {
         }
         if !dropped.is_empty() {
             let (request, notices) =
-                (cascading(dropped.iter().map(|table| table.address())), self.outbox.notice_count());
+                (cascading_drop(dropped.iter().map(|table| table.address())), self.outbox.notice_count());
             self.change_schema(SchemaStatement::Drop(&request), false).await?;
             self.outbox.truncate_notices(notices);
         }
@@ -83,8 +83,10 @@ impl Session {
     async fn empty_schema(&mut self, schema: &str) {
         let (catalog, single) = (self.snapshot(), !self.transaction.in_block());
         let members = catalog.members_of(schema).into_iter();
-        let (request, notices) =
-            (cascading(members.flat_map(|id| catalog.addresses(id).unwrap_or_default())), self.outbox.notice_count());
+        let (request, notices) = (
+            cascading_drop(members.flat_map(|id| catalog.addresses(id).unwrap_or_default())),
+            self.outbox.notice_count(),
+        );
         if request.named.is_empty() {
             return;
         }
@@ -134,6 +136,6 @@ fn gateway_of(schema: &str) -> Option<u64> {
     schema.strip_prefix(TEMPORARY)?.split('_').next()?.parse().ok()
 }
 
-fn cascading(named: impl Iterator<Item = Address>) -> Request {
+fn cascading_drop(named: impl Iterator<Item = Address>) -> Request {
     Request { named: named.collect(), cascade: true, ..Request::default() }
 }

@@ -20,8 +20,8 @@ impl Session {
             database: self.backend.database.id,
             spill: self.gateway.spill_space(&self.backend),
         };
-        let (format, facts) = (self.settings.format.clone(), Arc::new(self.facts()));
-        let settings = OutputSettings { format, facts, encoding: self.client_encoding() };
+        let (format, session_snapshot) = (self.settings.format.clone(), Arc::new(self.session_snapshot()));
+        let settings = OutputSettings { format, facts: session_snapshot, encoding: self.client_encoding() };
         Box::pin(Decoder::new(source, start, options, settings)).await
     }
 }

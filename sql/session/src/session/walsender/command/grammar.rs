@@ -187,13 +187,13 @@ impl<'a> Parser<'a> {
         if let Token::Name(name) = self.token()? { Ok(name) } else { Err(syntax_error()) }
     }
 
-    fn expect(&mut self, wanted: &Token) -> SqlResult<()> {
-        if self.token()? == *wanted { Ok(()) } else { Err(syntax_error()) }
+    fn expect(&mut self, expected: &Token) -> SqlResult<()> {
+        if self.token()? == *expected { Ok(()) } else { Err(syntax_error()) }
     }
 
-    /// Consumes the next token if it is `wanted`.
-    fn accept(&mut self, wanted: &Token) -> bool {
-        self.accept_with(|token| (token == *wanted).then_some(())).is_some()
+    /// Consumes the next token if it is `expected`.
+    fn accept(&mut self, expected: &Token) -> bool {
+        self.accept_with(|token| (token == *expected).then_some(())).is_some()
     }
 
     /// Consumes the next token if `convert` takes it.

@@ -95,7 +95,7 @@ impl Session {
             SnapshotAction::Export => Datum::text(snapshots::export_past_snapshot(&self.gateway, &self.backend, ts)),
             SnapshotAction::Use => {
                 let txn = self.gateway.client().begin_with_snapshot(ts).await?;
-                self.begin_with(&txn)?.unread = false;
+                self.adopt_txn(&txn)?.is_only_for_locks = false;
                 self.backend.set_slot_snapshot();
                 Datum::Null
             }

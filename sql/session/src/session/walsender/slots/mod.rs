@@ -201,11 +201,11 @@ impl SlotAccess {
         loop {
             let (txn, catalog) = (client.begin().await?, self.catalog.current());
             let has_database = |slot: &Slot| catalog.databases().any(|database| database.id == slot.database);
-            let seen = slots::read(&txn, name).await?.filter(has_database).ok_or_else(|| slots::missing(name))?;
-            let me = self.slot_holder(txn.start_ts());
-            let patience = match seen.holder {
-                Some(holder) if (holder.gateway, holder.pid) != (me.gateway, me.pid) => {
-                    match Sessions::fetch(&client).await?.presence(&seen) {
+            let record = slots::read(&txn, name).await?.filter(has_database).ok_or_else(|| slots::missing(name))?;
+            let new_holder = self.slot_holder(txn.start_ts());
+            let patience = match record.holder {
+                Some(holder) if (holder.gateway, holder.pid) != (new_holder.gateway, new_holder.pid) => {
+                    match Sessions::fetch(&client).await?.presence(&record) {
                         Presence::Present(_) => Some(RELEASE_WAIT),
                         Presence::Unknown => Some(FAILOVER_WAIT),
                         Presence::Gone => None,
@@ -215,22 +215,23 @@ impl SlotAccess {
             };
             match patience {
                 Some(patience) if !wait && clock.now().since(began) >= patience => {
-                    return Err(in_use(name, seen.holder));
+                    return Err(in_use(name, record.holder));
                 }
                 Some(_) => {}
-                None if seen.is_temporary && !self.backend.has_temporary_slot(name) => {
+                None if record.is_temporary && !self.backend.has_temporary_slot(name) => {
                     return Err(slots::missing(name));
                 }
                 None => {
                     let limits = slots::limits(&client, catalog.roles()).await?;
-                    let (claim, expected) = (self.backend.claim_slot(name), (seen.id, seen.holder));
+                    let (claim, expected) = (self.backend.claim_slot(name), (record.id, record.holder));
                     let take = move |slot: &mut Slot, now: Timestamp| {
                         if (slot.id, slot.holder) == expected {
-                            slot.holder = Some(me);
+                            slot.holder = Some(new_holder);
                             slot.invalidate_if_lost(now, limits);
                         }
                     };
-                    if let Some(slot) = slots::update(&client, name, take).await?.filter(|slot| slot.holder == Some(me))
+                    if let Some(slot) =
+                        slots::update(&client, name, take).await?.filter(|slot| slot.holder == Some(new_holder))
                     {
                         return Ok((slot, claim));
                     }
