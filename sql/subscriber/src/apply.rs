@@ -12,7 +12,7 @@ use replication::{
         stream::{Change, RemoteRelation, RemoteTransaction, RowChange},
     },
 };
-use session::session::Session;
+use session::Session;
 
 use super::{
     batch::{ApplyError, Batch},

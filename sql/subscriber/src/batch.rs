@@ -25,10 +25,7 @@ use kv::{RowLockMode, ScanOptions, Txn};
 use pg::{Operation, Timing, Value, ddl::Deferral};
 use pg_walstream::ColumnData;
 use replication::subscription::stream::RowChange;
-use session::session::{
-    Session,
-    host::{HostScope, evaluator::SessionEvaluator},
-};
+use session::{HostScope, Session, SessionEvaluator};
 use table::{
     constraint::{self, ConstraintEnforcer, ConstraintState, Event, EventKind, EventQueue, TriggerEvent},
     counters::Counter,

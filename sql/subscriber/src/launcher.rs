@@ -14,8 +14,7 @@ use replication::{
         state,
     },
 };
-use session::SqlNode;
-use session::session::Session;
+use session::{Session, SqlNode};
 
 use super::worker::Worker;
 

@@ -13,10 +13,10 @@ use catalog::{
     role::acl,
     types::{Datum, FormatSettings, binary},
 };
+use copy_format::NameParser;
 use parking_lot::Mutex;
 use pg::{AnalyzerCatalog, Event, Operation, PartitionRouter, Timing, Trigger};
 use replication::subscription::stream::RemoteRelation;
-use session::name_parser::NameParser;
 use table::{
     expression::{Check, Expression},
     write::Target,

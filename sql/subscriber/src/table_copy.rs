@@ -13,7 +13,7 @@ use replication::subscription::{
     publisher::{Publisher, identifier, list},
     state::{self, TablePhase, TableState},
 };
-use session::session::Step;
+use session::Step;
 
 use super::{
     mapping,

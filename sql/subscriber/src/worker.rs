@@ -24,7 +24,7 @@ use replication::{
         stream::{RemoteTransaction, Stream, status_update},
     },
 };
-use session::session::{Session, utility::command::SchemaStatement};
+use session::Session;
 
 use super::{
     apply::{Applier, LABEL},
@@ -262,7 +262,7 @@ impl Worker {
     async fn apply_group(&mut self, group: &[RemoteTransaction]) -> Result<(), ApplyError> {
         let Some(last) = group.last() else { return Ok(()) };
         self.session.begin_statement(LABEL)?;
-        self.session.open(true)?;
+        self.session.begin_block()?;
         let skip_lsn = Lsn(self.parameters.skip_lsn);
         if last.commit_lsn != skip_lsn {
             self.applier.apply(&mut self.session, group)?;
@@ -310,12 +310,12 @@ impl Worker {
     async fn alter(&mut self, action: SubscriptionAction, single: bool) -> SqlResult<()> {
         self.check_current()?;
         let statement = SubscriptionStatement { name: self.object.name.clone(), action };
-        self.session.schema_change(SchemaStatement::Subscription(&statement, None), single).boxed().await.map(drop)
+        self.session.alter_subscription(&statement, single).boxed().await
     }
 
     /// Stores new states of tables in a transaction of their own.
     pub async fn set_states(&mut self, states: &[TableState]) -> SqlResult<()> {
-        self.session.open(true)?;
+        self.session.begin_block()?;
         state::update_tables(&self.session.txn().await?, self.object.id, states).await?;
         self.commit(Lsn::default()).await?;
         self.tables.extend(states.iter().map(|state| (state.table, *state)));

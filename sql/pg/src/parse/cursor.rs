@@ -101,7 +101,8 @@ impl CursorMotion {
 }
 
 impl Fetch {
-    /// Parses a text that holds exactly one FETCH or MOVE. Fails with 42601 on a syntax error, whose position is in bytes.
+    /// Parses a text that holds exactly one FETCH or MOVE. Fails with 42601 on a syntax error, whose position is in
+    /// bytes.
     pub(crate) fn parse(text: &str) -> Result<Self> {
         Self::of(&one(text)?)
     }

@@ -1,10 +1,6 @@
 //! Compiles select lists and RETURNING lists over the rows of one table. Pure logic, without I/O.
 
-use catalog::{
-    TableDescriptor,
-    error::SqlResult,
-    types::{ColumnType, Datum},
-};
+use catalog::{TableDescriptor, error::SqlResult, types::Datum};
 use sqlparser::ast::{Expr, SelectItem, SelectItemQualifiedWildcardKind, UnaryOperator};
 use syntax::{
     identifier::folded,
@@ -78,22 +74,6 @@ impl Projection {
             self.fields.push(column_field(table, at, column.name.clone()));
             self.scalars.push(Scalar::Column(at));
         }
-    }
-
-    /// Returns the position of a table column in the select list, appending the column if the list lacks it.
-    pub fn place_of(&mut self, table: &TableDescriptor, column: usize) -> usize {
-        self.scalars.iter().position(|scalar| matches!(scalar, Scalar::Column(at) if *at == column)).unwrap_or_else(
-            || {
-                self.fields.push(column_field(table, column, table.columns[column].name.clone()));
-                self.scalars.push(Scalar::Column(column));
-                self.scalars.len() - 1
-            },
-        )
-    }
-
-    /// Returns the types of the result columns.
-    pub fn types(&self) -> Vec<ColumnType> {
-        self.fields.iter().map(|field| field.column_type).collect()
     }
 
     /// Marks the columns of the table that are read.

@@ -4,12 +4,12 @@ use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use catalog::{error::SqlResult, types::Datum};
-
-use super::KeyPlan;
 use table::codec::{
     row::{Payload, StoredValue},
     table::Cell,
 };
+
+use super::KeyPlan;
 
 /// One column value of a stored row. Text is borrowed from the stored bytes rather than copied.
 pub enum Value<'a> {

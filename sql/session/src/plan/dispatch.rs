@@ -164,8 +164,8 @@ impl StatementPlanner {
         let plan =
             QueryStatement::analyze(sql, catalog, options.declared, options.session_snapshot).map_err(|error| {
                 match refused {
-                    // The key plan compiler's error is more specific than the analyser's "not supported". The exception is
-                    // "unknown table", because that compiler does not know the system tables.
+                    // The key plan compiler's error is more specific than the analyser's "not supported". The exception
+                    // is "unknown table", because that compiler does not know the system tables.
                     Some(refused)
                         if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED
                             && refused.sqlstate != SqlState::UNDEFINED_TABLE =>

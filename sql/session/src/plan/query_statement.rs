@@ -158,8 +158,8 @@ impl QueryStatement {
     /// Returns whether substituting `values` for this statement's parameters gives the statement `other`; see
     /// [`Statement::is_instance`].
     pub(super) fn is_instance(&self, values: &[Value], other: &QueryStatement) -> bool {
-        Arc::ptr_eq(&self.names.1, &other.names.1)
-            && matches!((&self.queries[..], &other.queries[..]), ([query], [other]) if query.statement().is_instance(values, other.statement()))
+        let ([query], [other_query]) = (&self.queries[..], &other.queries[..]) else { return false };
+        Arc::ptr_eq(&self.names.1, &other.names.1) && query.statement().is_instance(values, other_query.statement())
     }
 
     /// Returns the result columns for RowDescription; `None` if the statement returns no rows.

@@ -12,48 +12,41 @@
 //! Large futures are costly to move, so common statements box the futures of their rare steps. A test checks the sizes
 //! of the futures.
 //!
-//! | file | |
+//! The state of a [`Session`] is in parts. A method that needs only one of them belongs to that part:
+//!
+//! | part | state |
 //! | --- | --- |
-//! | `transaction` | BEGIN to COMMIT, schema changes included |
-//! | `query`, `host` | one statement in the executor, at any depth |
-//! | `query_portal`, `output`, `cursor`, `scroll`, `read_ahead` | delivering a query's rows to the client |
-//! | `connect`, `local` | new sessions |
-//! | `current_of` | WHERE CURRENT OF |
-//! | `execute_arguments` | the arguments of EXECUTE |
-//! | `run` | queries and DML, with their retries |
-//! | `retry` | what an attempt may leave behind before it is repeated |
-//! | `command` | everything else: SET, DDL, PREPARE … |
-//! | `identity` | the roles that the session acts as |
-//! | `utility` | utility statements that run without a plan, one file each |
-//! | `constraints` | what is checked at COMMIT |
-//! | `access_mode` | READ ONLY |
-//! | `integrity` | `flaredb.check_table` |
-//! | `copy` | COPY |
-//! | `staging` | bulk loads of COPY and INSERT … SELECT |
-//! | `recording` | what logical decoding must learn of a transaction besides its row writes |
-//! | `as_of` | AS OF SYSTEM TIME |
-//! | `table_locks` | LOCK TABLE, and waiting for tables |
-//! | `tables_in_use` | refusing DDL on tables that the transaction's cursors or deferred checks use |
-//! | `extended` | the messages of the extended protocol |
-//! | `session_functions` | built-in functions that need the session |
-//! | `large_objects`, `function_call` | large objects, and the protocol message through which drivers use them |
-//! | `sizes` | `pg_table_size` and related functions |
-//! | `subscription` | statements about subscriptions, their workers, and the functions of replication origins |
-//! | `tables` | system tables about the session |
-//! | `temporary` | dropping temporary tables |
-//! | `triggers` | triggers of TRUNCATE, deferred triggers |
+//! | [`Transaction`] | idle, open or failed; savepoints, table locks and schema changes |
+//! | [`Portals`], [`PreparedStatements`] | portals, cursors and statements by name |
+//! | [`Settings`] | the values of settings, and the roles that the session acts as |
+//! | [`Outbox`] | notices and changed settings that are not sent yet |
+//! | [`CopyIn`] | a running COPY FROM |
+//!
+//! | folder | |
+//! | --- | --- |
+//! | `node` | new sessions, and a node's upkeep |
+//! | `protocol` | the messages of the simple and the extended protocol, portals and responses |
+//! | `transaction` | BEGIN to COMMIT: snapshots, savepoints, table locks, deferred checks and retries |
+//! | `query` | queries and writes, by key plan or in the executor; EXPLAIN and CREATE TABLE AS |
+//! | `utility` | the way in for a statement (`dispatch`), and the statements that run without a plan |
+//! | `settings` | SET and SHOW, roles, and the search path |
+//! | `cursor` | DECLARE, FETCH and WHERE CURRENT OF |
+//! | `copy` | COPY, and bulk loads |
+//! | `host` | what the executor and running functions ask of the session |
+//! | `functions` | built-in functions that need the session |
+//! | `walsender` | replication connections and slots |
 
 mod copy;
 mod cursor;
-pub mod functions;
-pub mod host;
+mod functions;
+mod host;
 mod node;
 mod protocol;
 mod query;
-pub mod settings;
+mod settings;
 mod transaction;
-pub mod utility;
-pub(crate) mod walsender;
+mod utility;
+mod walsender;
 
 use std::sync::Arc;
 
@@ -76,13 +69,16 @@ use self::{
 };
 use crate::field::Field;
 
-pub use self::node::SqlNode;
-pub use self::node::local::LocalSession;
-pub use self::protocol::function_call::FunctionCall;
-pub use self::protocol::step::{CopyFormat, RowBatch, RowShape, Step};
-pub use self::settings::connection_settings::ConnectionSettings;
-pub use self::settings::start_options::asks_for_replication;
-pub use self::walsender::{CommandOutput, CommandResponse, StreamMessage, WalSender};
+pub use self::{
+    host::{HostScope, SessionHost, evaluator::SessionEvaluator},
+    node::{SqlNode, local::LocalSession},
+    protocol::{
+        function_call::FunctionCall,
+        step::{CopyFormat, RowBatch, RowShape, Step},
+    },
+    settings::{connection_settings::ConnectionSettings, start_options::asks_for_replication},
+    walsender::{CommandOutput, CommandResponse, StreamMessage, WalSender},
+};
 
 /// How long a closing session waits for the locks that it needs to drop its temporary objects.
 const CLEANUP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(600);
@@ -142,6 +138,8 @@ pub struct Session {
 }
 
 impl Session {
+    /// Creates a session in `database` for the role with the oid `role`, without the checks of a login that
+    /// [`SqlNode::connect`] makes. Fails with a fatal error for an invalid setting in `startup`.
     pub fn new(
         node: Arc<SqlNode>,
         catalog: Arc<LeasedCatalog>,

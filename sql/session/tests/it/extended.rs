@@ -9,7 +9,6 @@ use catalog::{
     types::Format,
 };
 use futures::future::BoxFuture;
-use gateway::Gateway;
 use session::SqlNode;
 use session::{LocalSession, Step, TransactionStatus};
 

@@ -7,7 +7,6 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BytesMut};
-use gateway::Gateway;
 use proptest::{
     prelude::*,
     test_runner::{RngAlgorithm, TestRng, TestRunner},

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use gateway::Gateway;
 use session::LocalSession;
 use session::SqlNode;
 

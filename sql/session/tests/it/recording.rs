@@ -6,7 +6,6 @@ use catalog::{
     store::decoding_notes,
     types::{FormatSettings, text},
 };
-use gateway::Gateway;
 use proto::{Timestamp, keyspace::split_prefix};
 use replication::changes::{self, Assembler, Event};
 use session::LocalSession;

@@ -14,7 +14,6 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use catalog::error::SqlError;
-use gateway::Gateway;
 use goldenscript::{Command, Runner};
 use session::SqlNode;
 use session::{LocalSession, Step};

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use catalog::{CatalogSnapshot, ObjectDescriptor, TableDescriptor, changes::CatalogChanges, error::SqlState, store};
-use gateway::Gateway;
 use kv::{Pd, local::LocalKv};
 use session::SqlNode;
 

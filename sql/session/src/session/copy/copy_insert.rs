@@ -9,6 +9,7 @@ use catalog::{
     name::quoted,
     types::{Datum, FormatSettings, values},
 };
+use copy_format::columns_of;
 use executor::plan_cache::CachedQuery;
 use parking_lot::Mutex;
 use pg::{
@@ -18,10 +19,7 @@ use pg::{
 use syntax::CopyStatement;
 use table::{expression::Expression, spill::RowStore};
 
-use crate::{
-    copy::columns_of,
-    session::{Session, query::QueryOptions},
-};
+use crate::session::{Session, query::QueryOptions};
 
 /// The alias of the copied rows in the INSERT.
 const ALIAS: &str = "copied";

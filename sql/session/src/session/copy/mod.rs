@@ -25,6 +25,7 @@ use catalog::{
     table_locks::Mode,
     types::{Datum, Format, FormatSettings},
 };
+use copy_format::{Input, NameParser, RowWriter, columns_of};
 use futures::future::BoxFuture;
 use syntax::{
     Command, CopyStatement, check_no_parameters,
@@ -47,11 +48,7 @@ use super::{
     },
     transaction::State,
 };
-use crate::{
-    copy::{Input, RowWriter, columns_of},
-    name_parser::NameParser,
-    plan::PlanKind,
-};
+use crate::plan::PlanKind;
 
 /// The number of rows that COPY processes in one batch.
 const ROWS_AT_ONCE: usize = 1000;

@@ -17,7 +17,6 @@ use catalog::{
 use executor::forward_only;
 use gateway::thread;
 use pg::{CursorMotion, Fetch, control::ControlStatement};
-
 use syntax::{Command, DeclareStatement};
 
 use super::{
@@ -29,10 +28,10 @@ use super::{
     query::{RunningQuery, query_portal::QueryRows},
     utility::control::show_fields,
 };
-use crate::session::host::tables::PreparedSource;
 use crate::{
     field::Field,
     plan::{QueryStatement, StatementPlan},
+    session::host::tables::PreparedSource,
 };
 
 /// Returns error 34000 for an unknown cursor.

@@ -3,9 +3,8 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use catalog::LeasedCatalog;
 use catalog::{
-    CatalogSnapshot,
+    CatalogSnapshot, LeasedCatalog,
     access::denied,
     error::{SqlError, SqlResult, SqlState},
     name::PG_CATALOG,
@@ -20,10 +19,9 @@ use table::{
     statistics::{self, Summary},
 };
 
-use crate::session::settings::Settings;
 use crate::session::{
     Session,
-    settings::{FETCH_CONSISTENCY, SEARCH_PATH, TrackFunctions},
+    settings::{FETCH_CONSISTENCY, SEARCH_PATH, Settings, TrackFunctions},
 };
 
 /// The maximum number of values that a transaction keeps under `stats_fetch_consistency = cache`.

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use crate::session::node::SqlNode;
 use catalog::{
     CatalogSnapshot, Table,
     access::denied,
@@ -20,7 +19,7 @@ use proto::wire::{CheckTablesRequest, CheckTablesResponse, TableFault};
 use system::access::privileges;
 use table::reader::Reader;
 
-use crate::session::{Session, host::evaluator::SessionEvaluator};
+use crate::session::{Session, host::evaluator::SessionEvaluator, node::SqlNode};
 
 const FUNCTION: &str = "flaredb.check_table";
 /// The database in which `flaredb ctl check` looks up a table if no database is given.

@@ -5,21 +5,20 @@
 pub(super) mod cumulative_statistics;
 mod integrity;
 pub(super) mod large_objects;
-pub mod origins;
+pub(super) mod origins;
 mod record_functions;
 mod sizes;
 pub(super) mod xid;
 
 use std::{sync::Arc, time::Duration};
 
-use catalog::types::FormatSettings;
 use catalog::{
     access::SequenceUse,
     error::{Severity, SqlError, SqlResult, SqlState},
-    types::{Datum, PgType},
+    types::{Datum, FormatSettings, PgType},
 };
-use gateway::Gateway;
 use gateway::{
+    Gateway,
     advisory::{AdvisoryRequest, Name, Scope},
     backend::Backend,
 };
@@ -108,10 +107,9 @@ impl Session {
             "pg_cancel_backend" => self.signal_backend(arguments, false).await,
             "pg_terminate_backend" => self.signal_backend(arguments, true).await,
             "pg_sleep" | "pg_sleep_for" | "pg_sleep_until" => {
-                let wait = sleep_duration(&self.gateway, arguments);
-                let clock = Arc::clone(&self.gateway.config().clock);
-                if !wait.is_zero() {
-                    clock.sleep(wait).await;
+                let duration = sleep_duration(&self.gateway, arguments);
+                if !duration.is_zero() {
+                    self.gateway.config().clock.sleep(duration).await;
                 }
                 Ok(void())
             }

@@ -1,7 +1,7 @@
 //! The SQL functions of replication origins (PostgreSQL manual, 9.27.6).
 
-use catalog::CatalogSnapshot;
 use catalog::{
+    CatalogSnapshot,
     error::{SqlError, SqlResult, SqlState},
     role::acl,
     types::Datum,
@@ -12,8 +12,7 @@ use replication::{
     subscription::origin::{self, Holder, Origin, Progress},
 };
 
-use crate::session::Session;
-use crate::session::transaction::RoutineState;
+use crate::session::{Session, transaction::RoutineState};
 
 /// The functions' names after `pg_replication_origin_`, in the order of their oids from [`FIRST_OID`].
 const FUNCTIONS: [&str; 11] = [

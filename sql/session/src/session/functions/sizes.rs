@@ -1,9 +1,8 @@
 //! `pg_table_size` and related functions (manual, 9.27.7). They return the bytes of one replica, as the stores report
 //! them, in whole pages.
 
-use catalog::LeasedCatalog;
 use catalog::{
-    CatalogSnapshot, Table,
+    CatalogSnapshot, LeasedCatalog, Table,
     access::Securable,
     error::{SqlError, SqlResult, SqlState},
     oids,

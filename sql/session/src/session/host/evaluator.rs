@@ -29,14 +29,14 @@ impl<'a> SessionEvaluator<'a> {
 
     /// Like `new`, for building or checking the indexes of a table. Their functions run as the table's owner, so that
     /// the owner cannot gain the privileges of the user who maintains the table.
-    pub fn for_indexes(session: &'a mut Session, table: &TableDescriptor) -> Self {
+    pub(crate) fn for_indexes(session: &'a mut Session, table: &TableDescriptor) -> Self {
         let catalog = session.snapshot();
         let owner = Some(catalog.protection(&Securable::table(table)).owner).filter(|owner| *owner != catalog.user());
         SessionEvaluator { session: Mutex::new(session), owner }
     }
 
     /// Fires the events that are due before a schema change reads the rows of the table with this id.
-    pub fn before_scan(&self, table: u32) -> SqlResult<()> {
+    pub(crate) fn before_scan(&self, table: u32) -> SqlResult<()> {
         self.session.lock().fire_rewrites_before_scan(table)
     }
 }

@@ -37,7 +37,7 @@ impl SessionHost<'_> {
         Arc::clone(self.calls.catalog.borrow_mut().get_or_insert_with(|| self.session.borrow().snapshot()))
     }
 
-    /// Returns the catalog that built-in functions describe ([`Session::described_catalog`]).
+    /// Returns the catalog that built-in functions describe , which a `table_rewrite` trigger sees changed.
     pub(crate) fn described_catalog(&self) -> Arc<CatalogSnapshot> {
         let catalog = self.function_catalog();
         match self.session.try_borrow() {

@@ -1,7 +1,7 @@
 //! Gives the executor and running functions access to their session. Implements the executor's [`Backend`] trait.
 
 pub(super) mod clock;
-pub mod evaluator;
+pub(super) mod evaluator;
 mod function_host;
 mod nested;
 pub(super) mod nested_reads;
@@ -25,12 +25,12 @@ use crate::session::functions::origins;
 /// The interface through which a running statement and its functions access the session. A nested statement borrows the
 /// session from its parent's `SessionHost`, and creates a `SessionHost` of its own.
 pub struct SessionHost<'a> {
-    pub session: RefCell<&'a mut Session>,
-    pub guard: StatementGuard,
-    pub scope: HostScope<'a>,
-    pub calls: function_host::HostState,
-    pub inserts: write_host::NestedInserts,
-    pub reads: NestedReads,
+    pub(super) session: RefCell<&'a mut Session>,
+    pub(super) guard: StatementGuard,
+    pub(super) scope: HostScope<'a>,
+    calls: function_host::HostState,
+    inserts: write_host::NestedInserts,
+    reads: NestedReads,
 }
 
 /// The context in which expressions are evaluated. The default value means that no query is running.

@@ -11,18 +11,19 @@ use catalog::{
     system_table::{SystemTable, text, truth},
     types::Datum,
 };
-use gateway::Gateway;
-use gateway::login::{
-    self,
-    rules::{ClientCert, Method, Rule, Word},
+use gateway::{
+    Gateway,
+    login::{
+        self,
+        rules::{ClientCert, Method, Rule, Word},
+    },
 };
 use pg::Value;
 use system::access::privileges;
 
-use crate::session::protocol::{portals::Portals, prepared_statements::PreparedStatements};
 use crate::session::{
     Session,
-    protocol::portal::HoldState,
+    protocol::{portal::HoldState, portals::Portals, prepared_statements::PreparedStatements},
     settings::{
         Settings,
         descriptions::{DESCRIBED, in_unit},

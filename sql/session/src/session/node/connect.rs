@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::session::node::SqlNode;
 use catalog::{
     access::{Securable, denied},
     error::{SqlError, SqlResult, SqlState},
@@ -11,7 +10,7 @@ use catalog::{
 use futures::{FutureExt, future::BoxFuture};
 use gateway::{config::Startup, login};
 
-use crate::session::{LocalSession, Session};
+use crate::session::{LocalSession, Session, node::SqlNode};
 
 impl SqlNode {
     /// Runs a statement for an administrator, as `postgres`, bypassing the login rules and the role's options.
@@ -40,7 +39,7 @@ impl SqlNode {
         Session::new(Arc::clone(self), Arc::clone(catalog), &startup, catalog::role::POSTGRES_OID, database)
     }
 
-    /// Creates a session for a client that has authenticated as [`Gateway::proof`] requires.
+    /// Creates a session for a client that has authenticated as [`gateway::Gateway::proof`] requires.
     ///
     /// Fails with 28000 if the role may not log in, 3D000 for an unknown database, and 42501 without CONNECT or, for
     /// a replication connection, REPLICATION. Fails with 53300 if a connection limit is reached on this node, and 57P03

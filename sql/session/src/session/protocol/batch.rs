@@ -10,7 +10,6 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use catalog::error::SqlResult;
-
 use syntax::Command;
 
 use super::simple::{Queue, SimpleStatement};

@@ -11,12 +11,12 @@ use catalog::{
 use syntax::Command;
 
 use super::portal::{Portal, PreparedStatement, Progress, Source, Tag, no_portal};
-use crate::session::host::tables::PreparedSource;
 use crate::{
     field::Field,
     plan::{Analysis, PlanKind, PlanOptions, StatementPlan},
     session::{
         ActiveWork, Session, StatementDescription, Step, TransactionStatus,
+        host::tables::PreparedSource,
         utility::{self, ClassifiedStatement},
     },
 };
@@ -214,7 +214,8 @@ impl Session {
                 [one] => *one,
                 each => each.get(at).copied().unwrap_or_default(),
             };
-            let param = param.map(|bytes| crate::recode::parameter(bytes, *pg_type, format, self.client_encoding()));
+            let param =
+                param.map(|bytes| copy_format::recode::parameter(bytes, *pg_type, format, self.client_encoding()));
             values.push(match (param.transpose()?, format) {
                 (None, _) => Datum::Null,
                 (Some(bytes), Format::Text) if pg_type.is_named() => {

@@ -108,6 +108,7 @@ impl Portals {
         Vec::from_iter(self.0.keys().cloned()).iter().try_for_each(|name| self.close_cursor(name))
     }
 
+    /// Fails with 42P03 if the name is taken, and with 53400 if there are too many portals.
     pub fn check_new_name(&self, name: &str) -> SqlResult<()> {
         if self.0.contains_key(name) {
             return Err(SqlError::new(SqlState::DUPLICATE_CURSOR, format!("cursor \"{name}\" already exists")));

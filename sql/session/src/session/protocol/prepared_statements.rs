@@ -3,7 +3,6 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use catalog::error::{SqlError, SqlResult, SqlState};
-
 use syntax::Command;
 
 use super::portal::{PreparedStatement, check_count};

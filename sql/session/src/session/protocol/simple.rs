@@ -3,8 +3,7 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use catalog::error::{SqlError, SqlResult};
-use gateway::backend::Backend;
-use gateway::thread::yield_now;
+use gateway::{backend::Backend, thread::yield_now};
 use syntax::{Command, check_no_parameters, split};
 
 use super::{

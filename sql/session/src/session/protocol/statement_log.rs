@@ -10,8 +10,10 @@ use gateway::backend::SQL_LOG;
 use syntax::split;
 
 use super::portal::Portal;
-use crate::session::settings::Settings;
-use crate::session::{Session, settings::log_settings::LogClass};
+use crate::session::{
+    Session,
+    settings::{Settings, log_settings::LogClass},
+};
 
 /// Logs a line with the fields that identify the session.
 macro_rules! sql_log {

@@ -11,9 +11,9 @@ use catalog::{
     error::SqlResult,
     types::{ColumnType, Datum, Format, FormatSettings, PgType, arrow::datum_at, binary, text},
 };
+use copy_format::CopyMessages;
 
 use crate::{
-    copy::out::CopyMessages,
     field::Field,
     keyplan::stored::{StoredRows, Value},
 };
@@ -181,7 +181,7 @@ impl RowBatch {
     pub fn encode_row_in(&self, row: usize, formats: &[Format], to: pg::Encoding, out: &mut BytesMut) -> SqlResult<()> {
         let start = out.len();
         self.encode_row(row, formats, out)?;
-        crate::recode::row(out, start, &self.shape.types, formats, to)
+        copy_format::recode::row(out, start, &self.shape.types, formats, to)
     }
     /// Appends a text cell, which is the same in both formats. Returns `false` without writing for a non-ASCII
     /// `char(n)`, whose padding needs a character count.

@@ -11,7 +11,6 @@ use catalog::{
 use ddl::{table::materialized::Change, type_name};
 use futures::future::BoxFuture;
 use pg::ddl::{AlterAction, AlterTable, ColumnDefinition, CreateTable, CreateTableAs, Ddl, RelationName};
-
 use syntax::{Command, parse_one};
 
 use crate::session::{

@@ -68,7 +68,8 @@ impl Session {
             {
                 let argument_type = type_name(argument_type, &catalog)?;
                 let message = format!(
-                    "parameter ${number} of type {argument_type} cannot be coerced to the expected type {parameter_type}"
+                    "parameter ${number} of type {argument_type} cannot be coerced to the expected type \
+                     {parameter_type}"
                 );
                 return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message)
                     .with_hint("You will need to rewrite or cast the expression."));

@@ -21,7 +21,6 @@ use planner::{
     plan::{ColumnarOperator, Instrumentation},
 };
 use proto::KeyRange;
-
 use syntax::{Command, ExplainStatement, InnerStatement, check_no_parameters, parse_one, scalar::Env};
 
 use super::QueryOptions;

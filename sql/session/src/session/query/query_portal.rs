@@ -255,8 +255,8 @@ impl Session {
         Ok(BoundPlan { plan: Some(self.choose_plan(portal.query_to_run(query), &parameters, &options)?), parameters })
     }
 
-    /// Starts a portal's statement. `single` means that it is the whole transaction, and `is_retry` that this is a retry
-    /// after a conflict.
+    /// Starts a portal's statement. `single` means that it is the whole transaction, and `is_retry` that this is a
+    /// retry after a conflict.
     pub(crate) fn start_in_executor(
         &mut self,
         statement: &QueryStatement,

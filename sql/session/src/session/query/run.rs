@@ -249,8 +249,8 @@ impl Session {
         }
     }
 
-    /// Makes one attempt to run a query or DML statement. `is_retry` is true for a retry after a conflict. A retry locks
-    /// the rows that it changes.
+    /// Makes one attempt to run a query or DML statement. `is_retry` is true for a retry after a conflict. A retry
+    /// locks the rows that it changes.
     async fn attempt_rows_statement(
         &mut self,
         portal: &mut Portal,

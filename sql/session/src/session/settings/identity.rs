@@ -9,21 +9,19 @@
 
 use std::collections::BTreeMap;
 
-use catalog::CatalogSnapshot;
 use catalog::{
+    CatalogSnapshot,
     access::denied,
     error::{Severity, SqlError, SqlResult, SqlState},
 };
 use gateway::config::{ClientAccess, Startup};
 use pg::settings::Assignment;
 
-use super::Settings;
 use super::{
-    Identity, ROLE, SEARCH_PATH, SEED, SESSION_AUTHORIZATION, TEXT_SEARCH, default_of_ignored, identity_setting,
-    ignored_settings::switch, needs_superuser, start_options, values::seed,
+    Identity, ROLE, SEARCH_PATH, SEED, SESSION_AUTHORIZATION, Settings, TEXT_SEARCH, default_of_ignored,
+    identity_setting, ignored_settings::switch, needs_superuser, start_options, values::seed,
 };
-use crate::session::Session;
-use crate::session::transaction::Transaction;
+use crate::session::{Session, transaction::Transaction};
 
 /// The `pg_proc.oid` of `setseed`.
 const SETSEED: u32 = 1599;

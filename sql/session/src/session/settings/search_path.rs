@@ -82,7 +82,8 @@ impl Session {
 
     /// Returns the session's format settings with its effective search path, and with `now_us` as the current time.
     pub(crate) fn settings_at(&self, now_us: i64) -> FormatSettings {
-        // `snapshot` is called for its side effect: it makes the current search path the first entry of `self.catalog_views`.
+        // `snapshot` is called for its side effect: it makes the current search path the first entry of
+        // `self.catalog_views`.
         self.snapshot();
         let search_path = self.catalog_views.0.lock().first().map(|cached| Arc::clone(&cached.schemas));
         FormatSettings { now_us, search_path, ..self.settings.format.clone() }
@@ -93,16 +94,16 @@ impl Session {
         self.session_snapshot_in(self.snapshot())
     }
 
-    /// Returns the session state for analysis and evaluation, like [`Self::session_snapshot`], but with the search path and the
-    /// user of `catalog`.
+    /// Returns the session state for analysis and evaluation, like [`Self::session_snapshot`], but with the search path
+    /// and the user of `catalog`.
     pub(crate) fn session_snapshot_in(&self, catalog: Arc<CatalogSnapshot>) -> pg::SessionSnapshot {
         let (schemas, user) = (pg::authority::Authority::schemas(&*catalog), pg::User::of(catalog));
         let (database, pid) = (self.backend.database.name.clone(), self.backend.pid as i32);
         pg::SessionSnapshot { schemas, user, database, pid, ..values::facts(&self.settings.format, self.now_us()) }
     }
 
-    /// Returns a cached [`Self::session_snapshot`], the session state for analysis and evaluation. It is rebuilt only after the
-    /// catalog or a setting has changed.
+    /// Returns the session state for analysis and evaluation, from a cache. It is rebuilt only after the catalog or a
+    /// setting has changed.
     pub fn shared_session_snapshot(&self) -> Arc<pg::SessionSnapshot> {
         let (catalog, generation, start) = (self.snapshot(), self.settings.generation, values::to_epoch(self.now_us()));
         let mut views = self.catalog_views.0.lock();

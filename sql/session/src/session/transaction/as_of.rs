@@ -20,8 +20,7 @@ use proto::Timestamp;
 use syntax::{AsOfTime, NEARBY};
 use table::write::Isolation;
 
-use super::State;
-use super::Transaction;
+use super::{State, Transaction};
 use crate::{
     plan::StatementPlan,
     session::{Session, protocol::portal::RunningStatement, query::run::guarded},

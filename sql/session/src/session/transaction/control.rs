@@ -41,6 +41,12 @@ impl Session {
         }
     }
 
+    /// Opens a transaction block with the default modes, unless a transaction is open. Fails with 25P02 in a failed
+    /// one.
+    pub fn begin_block(&mut self) -> SqlResult<()> {
+        self.open(true).map(drop)
+    }
+
     fn begin(&mut self, modes: &TransactionModes) -> SqlResult<()> {
         if self.transaction.status() == TransactionStatus::InTransaction {
             let message = "there is already a transaction in progress";

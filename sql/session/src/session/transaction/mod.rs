@@ -16,16 +16,16 @@ mod triggers;
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
-use catalog::LeasedCatalog;
-use catalog::table_locks::SessionId;
 use catalog::{
-    CatalogSnapshot, SchemaFence,
+    CatalogSnapshot, LeasedCatalog, SchemaFence,
     error::{Severity, SqlError, SqlResult, SqlState},
     garbage,
     journal::Version,
     oids,
     planted::Planted,
-    store, user_types,
+    store,
+    table_locks::SessionId,
+    user_types,
 };
 use ddl::{PendingDdl, savepoint::DdlSavepoint};
 use executor::plan_cache::CachedQuery;
@@ -33,8 +33,7 @@ use futures::{
     FutureExt,
     future::{BoxFuture, select},
 };
-use gateway::{Gateway, backend::Backend};
-use gateway::{notify, sequence::LockOwner, table_locks::TableLocks};
+use gateway::{Gateway, backend::Backend, notify, sequence::LockOwner, table_locks::TableLocks};
 use kv::{CommitOptions, CommitTsFloor, DetachedRows, LockRelease, Txn};
 use parking_lot::Mutex;
 use proto::Timestamp;
@@ -50,9 +49,12 @@ use table::{
     },
 };
 
-use super::protocol::outbox::Outbox;
-use super::{Session, TransactionStatus, settings::Values};
-use super::{functions::cumulative_statistics::CumulativeStatistics, settings::Settings};
+use super::{
+    Session, TransactionStatus,
+    functions::cumulative_statistics::CumulativeStatistics,
+    protocol::outbox::Outbox,
+    settings::{Settings, Values},
+};
 use crate::session::functions::xid;
 
 /// How long to wait for an aborted transaction's locks to be released before sending its error to the client. The wait
@@ -401,7 +403,7 @@ impl Session {
     }
 
     /// Opens a transaction if none is open. Fails with 25P02 in a failed one.
-    pub fn open(&mut self, explicit: bool) -> SqlResult<&mut OpenTransaction> {
+    pub(crate) fn open(&mut self, explicit: bool) -> SqlResult<&mut OpenTransaction> {
         self.transaction.check()?;
         if matches!(self.transaction.state, State::Idle) {
             let isolation = self.settings.typed.default_isolation;

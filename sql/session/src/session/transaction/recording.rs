@@ -4,9 +4,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use catalog::LeasedCatalog;
 use catalog::{
-    CatalogSnapshot, Table,
+    CatalogSnapshot, LeasedCatalog, Table,
     error::{SqlError, SqlResult, SqlState},
     store::decoding_notes::{Message, Note, Truncation},
     types::Datum,

@@ -18,8 +18,7 @@ use pg::{
     settings::ModeScope,
 };
 
-use super::RoutineState;
-use super::Transaction;
+use super::{RoutineState, Transaction};
 use crate::{
     plan::PlanKind,
     session::{

@@ -12,8 +12,7 @@ use ddl::{
 };
 use table::write::recorder::ChangeRecorder;
 
-use super::Transaction;
-use super::{ChangedSettings, OpenTransaction, Savepoint, State};
+use super::{ChangedSettings, OpenTransaction, Savepoint, State, Transaction};
 use crate::session::{Session, TransactionStatus, query::run::guarded};
 
 /// Maximum number of savepoints that a transaction holds at a time. Each may keep a few kilobytes of settings.

@@ -10,7 +10,6 @@ use catalog::{
 use gateway::{Gateway, backend::Backend};
 use kv::Txn;
 use proto::wire::SessionStatus;
-
 use table::write::Isolation;
 
 use super::OpenTransaction;

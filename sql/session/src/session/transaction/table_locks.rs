@@ -2,9 +2,8 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use catalog::LeasedCatalog;
 use catalog::{
-    CatalogSnapshot, FenceOutcome,
+    CatalogSnapshot, FenceOutcome, LeasedCatalog,
     access::Class,
     analyzer_catalog,
     error::{SqlError, SqlResult, SqlState},

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use catalog::CatalogSnapshot;
 use catalog::{
+    CatalogSnapshot,
     access::{Class, roles},
     error::{Severity, SqlError, SqlResult, SqlState},
     name::quoted,

@@ -25,25 +25,21 @@ use ddl::{
 };
 use futures::FutureExt;
 use pg::{access::AccessChange, ddl::Ddl, settings::SetStatement};
-
 use syntax::{
     ExecuteArgument, ExecuteStatement, InnerStatement, PrepareStatement,
     scalar::{CompileError, Compiler, StatementInputs},
 };
 use table::write::Isolation;
 
-use crate::session::functions::xid;
-use crate::session::host::tables::PreparedSource;
-use crate::session::transaction;
 use crate::{
     plan::PlanKind,
     session::{
         Session,
-        functions::is_transaction_mode,
-        host::evaluator::SessionEvaluator,
+        functions::{is_transaction_mode, xid},
+        host::{evaluator::SessionEvaluator, tables::PreparedSource},
         protocol::portal::{Portal, PreparedStatement, RunningStatement},
         settings::Settings,
-        transaction::retry::Checkpoint,
+        transaction::{self, retry::Checkpoint},
     },
 };
 
@@ -235,7 +231,11 @@ impl Session {
 
     /// Runs a schema change. `single` means that it is its own transaction: it is then committed here, and retried
     /// after a conflict.
-    pub async fn schema_change(&mut self, statement: SchemaStatement<'_>, single: bool) -> SqlResult<RunningStatement> {
+    pub(crate) async fn schema_change(
+        &mut self,
+        statement: SchemaStatement<'_>,
+        single: bool,
+    ) -> SqlResult<RunningStatement> {
         let (checkpoint, mut retries) = (self.checkpoint(), 0);
         loop {
             let result = match self.change_schema(statement, single).await {

@@ -19,8 +19,7 @@ use pg::DatabaseStatement;
 use proto::wire::SignalRequest;
 
 use super::{UtilityStatement, command::SchemaStatement};
-use crate::session::settings::identity;
-use crate::session::{Session, protocol::portal::RunningStatement};
+use crate::session::{Session, protocol::portal::RunningStatement, settings::identity};
 
 /// How long to wait for other sessions to leave a database, for example before DROP DATABASE.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);

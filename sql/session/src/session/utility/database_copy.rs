@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use crate::session::node::SqlNode;
 use catalog::{
     CatalogSnapshot,
     error::{SqlError, SqlResult, SqlState},
@@ -18,7 +17,7 @@ use pg::DatabaseStatement;
 use proto::KeyRange;
 
 use super::command::SchemaStatement;
-use crate::session::{LocalSession, Session};
+use crate::session::{LocalSession, Session, node::SqlNode};
 
 /// Reads the catalog of all databases from a backup.
 async fn catalog_in(backup: &mut dyn RecordSource) -> SqlResult<CatalogSnapshot> {

@@ -26,12 +26,11 @@ use pg::{
 };
 use syntax::split_points;
 
-use super::access;
 use super::{
+    access,
     command::{MAX_DDL_RETRIES, SchemaStatement},
     table_rewrite::RewriteEvents,
 };
-use crate::session::transaction::RoutineState;
 use crate::{
     plan::PlanKind,
     session::{
@@ -39,6 +38,7 @@ use crate::{
         host::HostScope,
         protocol::portal::{Portal, RunningStatement},
         settings::log_settings::LogClass,
+        transaction::RoutineState,
     },
 };
 

@@ -13,8 +13,7 @@ use catalog::{
 };
 use ddl::{PendingDdl, constraint::foreign_key};
 use futures::future::BoxFuture;
-use gateway::backend::Backend;
-use gateway::table_locks::TableLockRequest;
+use gateway::{backend::Backend, table_locks::TableLockRequest};
 use pg::{
     ddl::{AlterAction, AlterTable, Ddl, Hint},
     maintenance::{Maintenance, MaintenanceTarget, RelationName},
@@ -25,13 +24,12 @@ use table::{
 };
 
 use super::{UtilityStatement, command::SchemaStatement};
-use crate::session::protocol::outbox::Outbox;
-use crate::session::transaction::table_locks;
 use crate::session::{
     Session,
     host::evaluator::SessionEvaluator,
-    protocol::portal::RunningStatement,
+    protocol::{outbox::Outbox, portal::RunningStatement},
     settings::{STATISTICS_TARGET, log_settings::LogClass},
+    transaction::table_locks,
 };
 
 const PG_CATALOG: &str = "pg_catalog";

@@ -2,7 +2,7 @@
 //! file here and an arm in [`dispatch`].
 
 mod access;
-pub mod command;
+pub(super) mod command;
 pub(super) mod control;
 mod database;
 mod database_copy;

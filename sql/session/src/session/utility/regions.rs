@@ -3,15 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use catalog::{CatalogSnapshot, types::FormatSettings};
 use catalog::{
-    Table,
+    CatalogSnapshot, Table,
     access::Securable,
     error::{Severity, SqlError, SqlResult, SqlState},
+    types::FormatSettings,
 };
 use ddl::table::{create_table, split_keys};
-use gateway::Gateway;
-use gateway::split::split_at;
+use gateway::{Gateway, split::split_at};
 use pg::ddl::{CreateTable, Ddl};
 use sqlparser::ast::ObjectName;
 use syntax::{
@@ -21,8 +20,11 @@ use syntax::{
 };
 
 use super::command::SchemaStatement;
-use crate::session::protocol::outbox::Outbox;
-use crate::session::{Session, protocol::portal::RunningStatement, query::run::guarded};
+use crate::session::{
+    Session,
+    protocol::{outbox::Outbox, portal::RunningStatement},
+    query::run::guarded,
+};
 
 impl Session {
     /// Runs a statement with a SPLIT clause. `single` means alone in its message and outside of a transaction.
@@ -102,7 +104,6 @@ fn split_table(
     if_exists: bool,
 ) -> SqlResult<Option<Table>> {
     let name = relation_name(name)?;
-
     match catalog.resolve(name.schema.as_deref(), &name.name) {
         Ok(table) => Ok(Some(Arc::clone(table))),
         Err(_) if if_exists => Ok(skip_missing(outbox, &name.name)),
@@ -117,7 +118,6 @@ fn table_of_index(
     if_exists: bool,
 ) -> SqlResult<Option<Table>> {
     let name = relation_name(name)?;
-
     match catalog.table_of_index(name.schema.as_deref(), &name.name) {
         Some(table) => Ok(Some(Arc::clone(table))),
         None if if_exists => Ok(skip_missing(outbox, &name.name)),

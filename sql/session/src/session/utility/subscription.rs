@@ -25,8 +25,7 @@ use replication::{
 };
 
 use super::command::SchemaStatement;
-use crate::session::functions::origins;
-use crate::session::{Session, protocol::portal::RunningStatement, utility::UtilityStatement};
+use crate::session::{Session, functions::origins, protocol::portal::RunningStatement, utility::UtilityStatement};
 
 /// How often DROP SUBSCRIPTION tries to take the origin, which a starting worker may get first.
 const TAKEOVER_ATTEMPTS: u32 = 20;
@@ -58,6 +57,12 @@ fn local_tables(catalog: &CatalogSnapshot, names: &[(String, String)]) -> SqlRes
 }
 
 impl Session {
+    /// Changes a subscription in the catalog, for its own worker. Asks the publisher for nothing. With `single` the
+    /// change is committed, and otherwise it joins the open transaction.
+    pub async fn alter_subscription(&mut self, statement: &SubscriptionStatement, single: bool) -> SqlResult<()> {
+        self.schema_change(SchemaStatement::Subscription(statement, None), single).await.map(drop)
+    }
+
     async fn subscription_statement(
         &mut self,
         statement: &SubscriptionStatement,
@@ -96,7 +101,7 @@ impl Session {
         Ok(done)
     }
 
-    /// Makes the checks of a statement that the catalog alone cannot make. `subscription` is the subscription afterwards.
+    /// Makes the checks of a statement that the catalog alone cannot make. `subscription` is its result.
     async fn check_subscription(
         &mut self,
         statement: &SubscriptionStatement,

@@ -36,8 +36,7 @@ use pg::{
 use planner::plan::{NodeKind, Plan, Scan, ScanColumn};
 
 use super::{command::SchemaStatement, dry_run::DryRun};
-use crate::session::Session;
-use crate::session::transaction::RoutineState;
+use crate::session::{Session, transaction::RoutineState};
 
 /// The oid of a table that is rewritten, and the reasons.
 type TableRewrite = (u32, i32);

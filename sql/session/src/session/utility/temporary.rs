@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::session::node::SqlNode;
 use catalog::{
     Address, Table,
     descriptor::TEMPORARY,
@@ -17,7 +16,7 @@ use pg::ddl::{Ddl, TableTarget, Truncate};
 use proto::wire::StoreState;
 
 use super::command::SchemaStatement;
-use crate::session::Session;
+use crate::session::{Session, node::SqlNode};
 
 impl Session {
     /// Empties and drops tables as their ON COMMIT says, in the transaction that is about to commit. No trigger fires.

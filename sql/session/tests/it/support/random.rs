@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use catalog::error::SqlResult;
-use gateway::Gateway;
 use proptest::{
     prelude::*,
     test_runner::{RngAlgorithm, TestRng, TestRunner},

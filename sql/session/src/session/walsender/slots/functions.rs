@@ -11,13 +11,12 @@ use catalog::{
 use pg::{Rows, Value};
 use proto::Timestamp;
 use replication::{
-    Lsn, slots,
-    slots::{PLUGIN, record::Slot},
+    Lsn,
+    slots::{self, PLUGIN, record::Slot},
 };
 use system::cluster;
 
-use super::SlotAccess;
-use super::unusable;
+use super::{SlotAccess, unusable};
 
 fn lsn_value(position: Lsn) -> Value {
     Value::Int8(position.0.cast_signed())

@@ -18,15 +18,15 @@ use kv::Instant;
 use parking_lot::Mutex;
 use proto::{Timestamp, wire::SenderStatus};
 use replication::{
-    Lsn, OutputOptions, slots,
+    Lsn, OutputOptions,
     slots::{
+        self,
         maintenance::GRACE,
         record::{ChangeSelection, Slot, age, idle_position},
     },
 };
 
-use super::SlotAccess;
-use super::{check_valid, in_use};
+use super::{SlotAccess, check_valid, in_use};
 
 /// How often a reader checks that its slot is still valid and its own.
 const VERIFY_PAUSE: Duration = Duration::from_secs(2);

@@ -5,19 +5,23 @@ mod guard;
 
 use std::{sync::Arc, time::Duration};
 
-use catalog::{CatalogSnapshot, LeasedCatalog};
 use catalog::{
+    CatalogSnapshot, LeasedCatalog,
     access::denied,
     error::{SqlError, SqlResult, SqlState},
 };
-use gateway::backend::SlotClaim;
-use gateway::{Gateway, backend::Backend, cancel::StatementGuard, table_locks::TableLockRequest};
+use gateway::{
+    Gateway,
+    backend::{Backend, SlotClaim},
+    cancel::StatementGuard,
+    table_locks::TableLockRequest,
+};
 use kv::Txn;
 use proto::{Timestamp, version::Feature};
 use replication::{
-    Lsn, slots,
+    Lsn,
     slots::{
-        PLUGIN, maintenance,
+        self, PLUGIN, maintenance,
         presence::{Presence, Sessions},
         record::{Holder, Slot, check_name},
     },

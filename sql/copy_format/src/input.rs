@@ -55,7 +55,7 @@ pub struct Input {
     /// The fields of the current row. The allocation is reused.
     fields: Vec<Option<Bytes>>,
     /// Resolves the names in columns of `regclass` and the other OID alias types.
-    pub(crate) names: Option<(NameParser, pg::SessionSnapshot)>,
+    pub names: Option<(NameParser, pg::SessionSnapshot)>,
 }
 
 #[derive(Debug)]

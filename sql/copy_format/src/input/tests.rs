@@ -11,7 +11,7 @@ use proptest::prelude::*;
 use syntax::{Command, parse_one};
 
 use super::*;
-use crate::copy::RowWriter;
+use crate::RowWriter;
 
 fn column(id: u32, name: &str, column_type: ColumnType, nullable: bool, default: Option<&str>) -> ColumnDescriptor {
     let default = default.map(str::to_owned);

@@ -13,7 +13,7 @@ fn converted_as(pg_type: PgType, format: Format) -> u32 {
 }
 
 /// Converts a value that the client has sent in this type and format to UTF-8. Fails as [`Conversion::value`] does.
-pub(crate) fn parameter(bytes: Bytes, pg_type: PgType, format: Format, from: Encoding) -> SqlResult<Bytes> {
+pub fn parameter(bytes: Bytes, pg_type: PgType, format: Format, from: Encoding) -> SqlResult<Bytes> {
     if !from.converts() || bytes.is_ascii() {
         return Ok(bytes);
     }
@@ -24,13 +24,7 @@ pub(crate) fn parameter(bytes: Bytes, pg_type: PgType, format: Format, from: Enc
 
 /// Converts the row that `out` has from `start` on: a 16-bit count, and length-prefixed values. `formats` has no
 /// element (all text), one for all columns, or one for each. Fails as [`Conversion::value`] does.
-pub(crate) fn row(
-    out: &mut BytesMut,
-    start: usize,
-    types: &[ColumnType],
-    formats: &[Format],
-    to: Encoding,
-) -> SqlResult<()> {
+pub fn row(out: &mut BytesMut, start: usize, types: &[ColumnType], formats: &[Format], to: Encoding) -> SqlResult<()> {
     if !to.converts() || out[start..].is_ascii() {
         return Ok(());
     }

@@ -9,16 +9,21 @@
 //! A chunk may end anywhere, even inside an escape or a character. At most one line, of bounded length, is buffered
 //! between chunks. Errors match PostgreSQL's, including the line and column that they name.
 //!
-//! Not here: the statement's syntax and options (`statement::copy`), where rows come from and go (`session::copy`).
+//! [`recode`] converts between UTF-8 and a client's encoding, also for the parameters and rows of other statements.
+//!
+//! Not here: the statement's syntax and options ([`syntax::copy`]), where rows come from and go (the crate `session`).
 
-pub mod fields;
-pub mod input;
-pub mod lines;
-pub mod out;
-pub mod tuples;
+mod fields;
+mod input;
+mod lines;
+mod name_parser;
+mod out;
+pub mod recode;
+mod tuples;
 
 pub use input::Input;
-pub use out::RowWriter;
+pub use name_parser::NameParser;
+pub use out::{CopyMessages, RowWriter};
 
 use catalog::{
     TableDescriptor,
@@ -56,7 +61,7 @@ pub fn columns_of(table: &TableDescriptor, names: &[String]) -> SqlResult<Vec<us
 
 /// Returns, for each copied column, whether `option` (such as `FORCE_QUOTE`) names it. Fails with 42703 or 42P10 if the
 /// option names a column that is not copied.
-pub fn forced_columns(
+fn forced_columns(
     columns: &Columns,
     copied: &[&str],
     table: Option<&TableDescriptor>,

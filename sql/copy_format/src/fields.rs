@@ -138,7 +138,12 @@ fn escape(rest: &[u8]) -> (Option<u8>, usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use syntax::copy::parse;
+
+    fn parse(sql: &str) -> SqlResult<CopyStatement> {
+        let Command::Copy(copy) = parse_one(sql)? else { panic!("no COPY") };
+        Ok(std::sync::Arc::unwrap_or_clone(copy))
+    }
+    use syntax::{Command, CopyStatement, parse_one};
 
     fn text(field: &Bytes) -> String {
         String::from_utf8_lossy(field).into_owned()
