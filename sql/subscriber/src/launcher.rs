@@ -14,8 +14,7 @@ use replication::{
         state,
     },
 };
-use session::SqlNode;
-use session::session::Session;
+use session::{Session, SqlNode};
 
 use super::worker::Worker;
 
@@ -144,7 +143,7 @@ async fn try_start(node: &Arc<SqlNode>, assignment: &Assignment) -> SqlResult<Op
         ..Startup::default()
     };
     let catalog = Arc::clone(gateway.leased_catalog()?);
-    let mut session = Session::new(Arc::clone(node), catalog, (&startup, *owner, database.clone()))?;
+    let mut session = Session::new(Arc::clone(node), catalog, &startup, *owner, database.clone())?;
     for (name, value) in SETTINGS {
         session.apply_setting(name, Some(value), false)?;
     }

@@ -1,10 +1,6 @@
 //! Compiles select lists and RETURNING lists over the rows of one table. Pure logic, without I/O.
 
-use catalog::{
-    TableDescriptor,
-    error::SqlResult,
-    types::{ColumnType, Datum},
-};
+use catalog::{TableDescriptor, error::SqlResult, types::Datum};
 use sqlparser::ast::{Expr, SelectItem, SelectItemQualifiedWildcardKind, UnaryOperator};
 use syntax::{
     identifier::folded,
@@ -80,25 +76,9 @@ impl Projection {
         }
     }
 
-    /// Returns the position of a table column in the select list, appending the column if the list lacks it.
-    pub fn place_of(&mut self, table: &TableDescriptor, column: usize) -> usize {
-        self.scalars.iter().position(|scalar| matches!(scalar, Scalar::Column(at) if *at == column)).unwrap_or_else(
-            || {
-                self.fields.push(column_field(table, column, table.columns[column].name.clone()));
-                self.scalars.push(Scalar::Column(column));
-                self.scalars.len() - 1
-            },
-        )
-    }
-
-    /// Returns the types of the result columns.
-    pub fn types(&self) -> Vec<ColumnType> {
-        self.fields.iter().map(|field| field.column_type).collect()
-    }
-
     /// Marks the columns of the table that are read.
-    pub fn mark_columns(&self, wanted: &mut [bool]) {
-        self.scalars.iter().for_each(|scalar| mark(scalar, wanted));
+    pub fn mark_columns(&self, needed_columns: &mut [bool]) {
+        self.scalars.iter().for_each(|scalar| mark(scalar, needed_columns));
     }
 
     /// Returns the selected columns' positions in the table. Returns `None` unless the select list consists only of
@@ -127,11 +107,11 @@ impl Projection {
 }
 
 /// Marks the columns that an expression reads.
-pub fn mark(scalar: &Scalar, wanted: &mut [bool]) {
+pub fn mark(scalar: &Scalar, needed_columns: &mut [bool]) {
     scalar.any(&mut |part| {
         match part {
-            Scalar::Column(at) => wanted[*at] = true,
-            Scalar::General(expression) => expression.columns().for_each(|at| wanted[at] = true),
+            Scalar::Column(at) => needed_columns[*at] = true,
+            Scalar::General(expression) => expression.columns().for_each(|at| needed_columns[at] = true),
             _ => {}
         }
         false

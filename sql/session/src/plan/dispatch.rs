@@ -59,8 +59,11 @@ impl StatementPlanner {
         let compiled = compile::compile(text, &statement, catalog, StatementInputs::new(types, None)).ok()?;
         let fits = compiled.params.len() == types.len() && is_permitted(&compiled.plan, catalog);
         let plan = StatementPlan::key(compiled.plan, compiled.params, catalog);
-        (fits && !fires(&plan, catalog) && !shows_names(&plan) && check_materialized(&plan, catalog).is_ok())
-            .then_some(plan)
+        (fits
+            && !has_triggers_or_rules(&plan, catalog)
+            && !shows_names(&plan)
+            && check_materialized(&plan, catalog).is_ok())
+        .then_some(plan)
     }
 
     /// Plans a parsed statement.
@@ -71,20 +74,20 @@ impl StatementPlanner {
         catalog: &Arc<CatalogSnapshot>,
         options: PlanOptions<'_>,
     ) -> SqlResult<StatementPlan> {
-        let statement = match command {
-            Command::Empty => return Ok(StatementPlan::plain(PlanKind::Empty)),
-            Command::Copy(copy) => return Ok(StatementPlan::plain(PlanKind::Copy(Arc::clone(copy)))),
-            Command::Utility(_) => return Err(SqlError::unsupported("DDL within EXPLAIN, PREPARE or a query")),
-            Command::Define(tag) => return Ok(StatementPlan::plain(PlanKind::Define(tag))),
+        match command {
+            Command::Empty => Ok(StatementPlan::plain(PlanKind::Empty)),
+            Command::Copy(copy) => Ok(StatementPlan::plain(PlanKind::Copy(Arc::clone(copy)))),
+            Command::Utility(_) => Err(SqlError::unsupported("DDL within EXPLAIN, PREPARE or a query")),
+            Command::Define(tag) => Ok(StatementPlan::plain(PlanKind::Define(tag))),
             Command::CreateAs(create) => {
                 let placed = |error: SqlError| error.shifted(create.query_at as u32);
                 let command = parse_one(&create.query).map_err(placed)?;
                 let query = self.plan(&create.query, &command, catalog, options).map_err(placed)?;
                 let plan = StatementPlan::plain(PlanKind::CreateAs(Arc::clone(create)));
-                return Ok(StatementPlan { param_types: query.param_types, ..plan });
+                Ok(StatementPlan { param_types: query.param_types, ..plan })
             }
 
-            Command::Fetch(fetch) => return Ok(StatementPlan::plain(PlanKind::Fetch(Arc::clone(fetch)))),
+            Command::Fetch(fetch) => Ok(StatementPlan::plain(PlanKind::Fetch(Arc::clone(fetch)))),
             Command::Declare(declare) => {
                 let cursor = &declare.cursor;
                 let query = self.plan(&cursor.query, &declare.query, catalog, options);
@@ -92,7 +95,7 @@ impl StatementPlanner {
                 check_cursor(cursor, &query)?;
                 // DECLARE has the parameters of its query.
                 let plan = StatementPlan::plain(PlanKind::Declare(Arc::clone(declare)));
-                return Ok(StatementPlan { param_types: query.param_types, ..plan });
+                Ok(StatementPlan { param_types: query.param_types, ..plan })
             }
             Command::Explain(explain) => {
                 let mut plan = StatementPlan::plain(PlanKind::Explain(Arc::clone(explain)));
@@ -102,28 +105,28 @@ impl StatementPlanner {
                     plan.param_types = query.map_err(|error| error.shifted(inner.at))?.param_types;
                 }
                 let fields: Arc<[Field]> = Arc::new([Field::computed("QUERY PLAN", explain.result_type())]);
-                return Ok(StatementPlan { fields: Some(fields), ..plan });
+                Ok(StatementPlan { fields: Some(fields), ..plan })
             }
-            Command::Prepare(prepare) => return Ok(StatementPlan::plain(PlanKind::Prepare(Arc::clone(prepare)))),
-            Command::AsOf(moment, statement, text) => {
-                let plan = self.plan(text, &Command::Sql(Arc::clone(statement)), catalog, options)?;
-                return Ok(StatementPlan { as_of: Some(Arc::clone(moment)), ..plan });
+            Command::Prepare(prepare) => Ok(StatementPlan::plain(PlanKind::Prepare(Arc::clone(prepare)))),
+            Command::Control(statement) => Ok(StatementPlan::plain(PlanKind::Control(Arc::clone(statement)))),
+            Command::Execute(execute) => Ok(StatementPlan::plain(PlanKind::Execute(Arc::clone(execute)))),
+            Command::AsOf(time, command, text) => {
+                let plan = self.plan(text, command, catalog, options)?;
+                Ok(StatementPlan { as_of: Some(Arc::clone(time)), ..plan })
             }
-            Command::Rows => {
-                return self.analyze(sql, catalog, options, None).map_err(|error| locate(error, sql));
+            Command::Rows(Some(parsed)) if parsed.is_parsed_from(sql) => {
+                let statement =
+                    QueryStatement::analyze_parsed(parsed, sql, catalog, options.declared, options.session_snapshot);
+                statement.and_then(|statement| executor_plan(statement, catalog)).map_err(|error| locate(error, sql))
             }
-            Command::Sql(statement) => statement,
-        };
-        match &**statement {
-            Statement::Query(_) | Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_) => {
-                self.data(sql, statement, catalog, options).map_err(|error| locate(error, sql))
+            Command::Rows(_) => self.analyze(sql, catalog, options, None).map_err(|error| locate(error, sql)),
+            Command::Sql(statement) => {
+                self.plan_by_key_or_analyze(sql, statement, catalog, options).map_err(|error| locate(error, sql))
             }
-            Statement::Merge(_) => self.analyze(sql, catalog, options, None),
-            _ => Ok(StatementPlan::plain(PlanKind::Command(Arc::clone(statement)))),
         }
     }
 
-    fn data(
+    fn plan_by_key_or_analyze(
         &self,
         sql: &str,
         statement: &Arc<Statement>,
@@ -131,12 +134,13 @@ impl StatementPlanner {
         options: PlanOptions<'_>,
     ) -> SqlResult<StatementPlan> {
         self.count_run();
-        let inputs = |types: &[PgType]| StatementInputs::new(types, Some(values::input_settings(options.facts)));
+        let inputs =
+            |types: &[PgType]| StatementInputs::new(types, Some(values::input_settings(options.session_snapshot)));
         match compile::compile(sql, statement, catalog, inputs(options.declared)) {
             Ok(compiled) if is_permitted(&compiled.plan, catalog) => {
                 let plan = StatementPlan::key(compiled.plan, compiled.params, catalog);
                 check_materialized(&plan, catalog)?;
-                let needs_executor = fires(&plan, catalog) || shows_names(&plan);
+                let needs_executor = has_triggers_or_rules(&plan, catalog) || shows_names(&plan);
                 return if needs_executor { self.analyze(sql, catalog, options, None) } else { Ok(plan) };
             }
             Err(CompileError::Error(error)) => return self.analyze(sql, catalog, options, Some(error)),
@@ -154,24 +158,30 @@ impl StatementPlanner {
         options: PlanOptions<'_>,
         refused: Option<SqlError>,
     ) -> SqlResult<StatementPlan> {
-        if let Some(error) = refused.as_ref().filter(|error| !may_be_unknown(error)) {
+        if let Some(error) = refused.as_ref().filter(|error| !may_be_compiler_limit(error)) {
             return Err(error.clone());
         }
         let plan =
-            QueryStatement::analyze(sql, catalog, options.declared, options.facts).map_err(|error| match refused {
-                // The key plan compiler's error is more specific than the analyser's "not supported". The exception is
-                // "unknown table", because that compiler does not know the system tables.
-                Some(refused)
-                    if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED
-                        && refused.sqlstate != SqlState::UNDEFINED_TABLE =>
-                {
-                    refused
+            QueryStatement::analyze(sql, catalog, options.declared, options.session_snapshot).map_err(|error| {
+                match refused {
+                    // The key plan compiler's error is more specific than the analyser's "not supported". The exception
+                    // is "unknown table", because that compiler does not know the system tables.
+                    Some(refused)
+                        if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED
+                            && refused.sqlstate != SqlState::UNDEFINED_TABLE =>
+                    {
+                        refused
+                    }
+                    _ => error,
                 }
-                _ => error,
             })?;
-        let plan = StatementPlan::query(plan, catalog)?;
-        check_materialized(&plan, catalog).map(|()| plan)
+        executor_plan(plan, catalog)
     }
+}
+
+fn executor_plan(statement: QueryStatement, catalog: &CatalogSnapshot) -> SqlResult<StatementPlan> {
+    let plan = StatementPlan::query(statement, catalog)?;
+    check_materialized(&plan, catalog).map(|()| plan)
 }
 
 /// Returns whether the user has the table-level privileges for this key plan. If not, the statement goes to the
@@ -214,7 +224,7 @@ fn check_materialized(plan: &StatementPlan, catalog: &CatalogSnapshot) -> SqlRes
 
 /// Returns whether the plan writes a table with triggers or rules, directly or through foreign keys. That needs the
 /// executor.
-fn fires(plan: &StatementPlan, catalog: &CatalogSnapshot) -> bool {
+fn has_triggers_or_rules(plan: &StatementPlan, catalog: &CatalogSnapshot) -> bool {
     let inserts = match &plan.kind {
         PlanKind::Key(plan) => matches!(**plan, KeyPlan::Insert(_)),
         _ => false,
@@ -244,7 +254,7 @@ fn check_cursor(cursor: &pg::DeclareCursor, query: &StatementPlan) -> SqlResult<
 
 /// Returns whether the key plan compiler's error may just reflect that compiler's limits, so that the statement should
 /// be tried in the executor.
-fn may_be_unknown(error: &SqlError) -> bool {
+fn may_be_compiler_limit(error: &SqlError) -> bool {
     let state = error.sqlstate.0;
     // Class 22 and 55P04 are included because only the analyser reports the position of an invalid value.
     ["0A", "22", "42", "55P04", "XX"].iter().any(|class| state.starts_with(class))

@@ -12,80 +12,73 @@
 //! Large futures are costly to move, so common statements box the futures of their rare steps. A test checks the sizes
 //! of the futures.
 //!
-//! | file | |
+//! The state of a [`Session`] is in parts. A method that needs only one of them belongs to that part:
+//!
+//! | part | state |
 //! | --- | --- |
-//! | `transaction` | BEGIN to COMMIT, schema changes included |
-//! | `query`, `host` | one statement in the executor, at any depth |
-//! | `query_portal`, `output`, `cursor`, `scroll`, `read_ahead` | delivering a query's rows to the client |
-//! | `connect`, `local` | new sessions |
-//! | `current_of` | WHERE CURRENT OF |
-//! | `execute_arguments` | the arguments of EXECUTE |
-//! | `run` | queries and DML, with their retries |
-//! | `retry` | what an attempt may leave behind before it is repeated |
-//! | `command` | everything else: SET, DDL, PREPARE … |
-//! | `identity` | the roles that the session acts as |
-//! | `utility` | utility statements that run without a plan, one file each |
-//! | `constraints` | what is checked at COMMIT |
-//! | `access_mode` | READ ONLY |
-//! | `integrity` | `flaredb.check_table` |
-//! | `copy` | COPY |
-//! | `staging` | bulk loads of COPY and INSERT … SELECT |
-//! | `recording` | what logical decoding must learn of a transaction besides its row writes |
-//! | `as_of` | AS OF SYSTEM TIME |
-//! | `table_locks` | LOCK TABLE, and waiting for tables |
-//! | `tables_in_use` | refusing DDL on tables that the transaction's cursors or deferred checks use |
-//! | `extended` | the messages of the extended protocol |
-//! | `session_functions` | built-in functions that need the session |
-//! | `large_objects`, `function_call` | large objects, and the protocol message through which drivers use them |
-//! | `sizes` | `pg_table_size` and related functions |
-//! | `subscription` | statements about subscriptions, their workers, and the functions of replication origins |
-//! | `tables` | system tables about the session |
-//! | `temporary` | dropping temporary tables |
-//! | `triggers` | triggers of TRUNCATE, deferred triggers |
+//! | [`Transaction`] | idle, open or failed; savepoints, table locks and schema changes |
+//! | [`Portals`], [`PreparedStatements`] | portals, cursors and statements by name |
+//! | [`Settings`] | the values of settings, and the roles that the session acts as |
+//! | [`Outbox`] | notices and changed settings that are not sent yet |
+//! | [`CopyIn`] | a running COPY FROM |
+//!
+//! | folder | |
+//! | --- | --- |
+//! | `node` | new sessions, and a node's upkeep |
+//! | `protocol` | the messages of the simple and the extended protocol, portals and responses |
+//! | `transaction` | BEGIN to COMMIT: snapshots, savepoints, table locks, deferred checks and retries |
+//! | `query` | queries and writes, by key plan or in the executor; EXPLAIN and CREATE TABLE AS |
+//! | `utility` | the way in for a statement (`dispatch`), and the statements that run without a plan |
+//! | `settings` | SET and SHOW, roles, and the search path |
+//! | `cursor` | DECLARE, FETCH and WHERE CURRENT OF |
+//! | `copy` | COPY, and bulk loads |
+//! | `host` | what the executor and running functions ask of the session |
+//! | `functions` | built-in functions that need the session |
+//! | `walsender` | replication connections and slots |
 
 mod copy;
 mod cursor;
-pub mod functions;
-pub mod host;
+mod functions;
+mod host;
 mod node;
 mod protocol;
 mod query;
-pub mod settings;
+mod settings;
 mod transaction;
-pub mod utility;
-pub(crate) mod walsender;
+mod utility;
+mod walsender;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use catalog::{
     Database, LeasedCatalog,
     error::{SqlError, SqlResult},
-    table_locks::SessionId,
 };
 use futures::{FutureExt, future::BoxFuture};
-use gateway::{Gateway, backend::Backend, cancel::CancelToken, config::Startup, table_locks::TableLocks, thread};
+use gateway::{Gateway, backend::Backend, cancel::CancelToken, config::Startup, thread};
 use kv::Instant;
 use proto::wire::SessionState;
 
 use self::{
     copy::CopyIn,
     protocol::{
-        batch::Batch,
-        portal::{Portal, PreparedStatement},
-        simple::Queue,
+        batch::Batch, outbox::Outbox, portals::Portals, prepared_statements::PreparedStatements, simple::Queue,
     },
     settings::Settings,
     transaction::{State, Transaction},
 };
 use crate::field::Field;
 
-pub use self::node::SqlNode;
-pub use self::node::local::LocalSession;
-pub use self::protocol::function_call::FunctionCall;
-pub use self::protocol::step::{CopyFormat, RowBatch, RowShape, Step};
-pub use self::settings::connection_settings::ConnectionSettings;
-pub use self::settings::start_options::asks_for_replication;
-pub use self::walsender::{CommandOutput, CommandResponse, StreamMessage, WalSender};
+pub use self::{
+    host::{HostScope, SessionHost, evaluator::SessionEvaluator},
+    node::{SqlNode, local::LocalSession},
+    protocol::{
+        function_call::FunctionCall,
+        step::{CopyFormat, RowBatch, RowShape, Step},
+    },
+    settings::{connection_settings::ConnectionSettings, start_options::asks_for_replication},
+    walsender::{CommandOutput, CommandResponse, StreamMessage, WalSender},
+};
 
 /// How long a closing session waits for the locks that it needs to drop its temporary objects.
 const CLEANUP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(600);
@@ -131,70 +124,49 @@ pub struct Session {
     backend: Arc<Backend>,
     settings: Settings,
     transaction: Transaction,
-    statements: BTreeMap<String, Arc<PreparedStatement>>,
-    portals: BTreeMap<String, Portal>,
+    statements: PreparedStatements,
+    portals: Portals,
     active: ActiveWork,
     copy_in: Option<Box<CopyIn>>,
-    notices: Vec<SqlError>,
-    changes: Vec<(String, String)>,
+    outbox: Outbox,
     deadline: Option<Instant>,
     /// Whether the session has created temporary objects.
     has_temporary: bool,
     /// Counts the changes that affect name resolution: of the schema, the search path or the user.
     schema_changes: u64,
-    view: settings::search_path::View,
+    catalog_views: settings::search_path::CatalogViews,
 }
 
 impl Session {
+    /// Creates a session in `database` for the role with the oid `role`, without the checks of a login that
+    /// [`SqlNode::connect`] makes. Fails with a fatal error for an invalid setting in `startup`.
     pub fn new(
         node: Arc<SqlNode>,
         catalog: Arc<LeasedCatalog>,
-        (startup, role, database): (&Startup, u32, Database),
+        startup: &Startup,
+        role: u32,
+        database: Database,
     ) -> SqlResult<Self> {
         let gateway = Arc::clone(node.gateway());
         let backend = gateway.enter((startup, role, database), &catalog);
-        let me = SessionId { gateway: gateway.id(), pid: backend.pid };
-        let tables = TableLocks::new(gateway.config().clone(), Arc::clone(&catalog), me);
-        let database = catalog::oids::database(backend.database.id);
-        let counters = table::counters::SessionCounters::new(Arc::clone(gateway.counters()), database);
-        let transaction = Transaction {
-            state: State::Idle,
-            fence: catalog.fence(backend.pid),
-            tables,
-            message_us: None,
-            routines: Default::default(),
-            active_queries: Vec::new(),
-            fills: Default::default(),
-            has_lasting_effect: false,
-            is_speculative: false,
-            nextval_calls: 0,
-            snapshot_catalog: None,
-            old_snapshots: Default::default(),
-
-            round_trips: None,
-            cumulative: functions::cumulative_statistics::CumulativeStatistics::new(
-                counters,
-                gateway.spill_space(&backend),
-            ),
-            lock_release: None,
-        };
+        let transaction = Transaction::new(&gateway, &catalog, &backend);
         let mut session = Session {
             node,
             gateway,
             catalog,
-            changes: Vec::new(),
+
             settings: Settings::default(),
             backend,
             transaction,
-            statements: BTreeMap::new(),
-            portals: BTreeMap::new(),
+            statements: PreparedStatements::default(),
+            portals: Portals::default(),
             active: ActiveWork::Nothing,
             copy_in: None,
-            notices: Vec::new(),
+            outbox: Outbox::default(),
             deadline: None,
             has_temporary: false,
             schema_changes: 0,
-            view: settings::search_path::View::default(),
+            catalog_views: settings::search_path::CatalogViews::default(),
         };
         let clock = host::clock::StatementClock::new(Arc::clone(&session.gateway.config().clock));
         session.settings.format.clock = Some(Arc::new(clock));
@@ -222,14 +194,14 @@ impl Session {
     ///
     /// The statement may have stopped anywhere, so the whole transaction is rolled back, with its savepoints.
     pub fn recover_from_panic(&mut self) -> SqlError {
-        let modes = self.transaction.modes().filter(|_| self.in_block());
+        let modes = self.transaction.modes().filter(|_| self.transaction.in_block());
         (self.active, self.copy_in) = (ActiveWork::Nothing, None);
         (self.transaction.active_queries, self.transaction.fills) = Default::default();
-        self.leave_frames(0);
-        self.end_portals();
+        self.settings.leave_frames(0);
+        self.portals.close_unheld();
         self.rollback();
         if let Some(modes) = modes {
-            self.transaction.state = transaction::State::Failed { explicit: true, kept: None, modes };
+            self.transaction.state = transaction::State::Failed { explicit: true, resumable: None, modes };
         }
         SqlError::internal("internal error: the statement was ended, see the server's log")
     }
@@ -295,22 +267,16 @@ impl Session {
     pub fn client_encoding(&self) -> pg::Encoding {
         self.settings.typed.client_encoding
     }
-    /// Moves the notices of a command, which follow the first `earlier` ones, behind those that functions have raised.
-    fn order_notices(&mut self, earlier: usize) {
-        let own = self.notices.split_off(earlier.min(self.notices.len()));
-        own.into_iter().for_each(|notice| self.backend.notice(notice));
-    }
     /// Takes the notices raised since the last call. They must be sent before the next response.
     pub fn take_notices(&mut self) -> Vec<SqlError> {
-        let mut notices = std::mem::take(&mut self.notices);
-        notices.extend(self.backend.take_notices());
-        notices.retain(|notice| self.settings.shows(notice.severity));
+        let mut notices = self.outbox.take_notices(&self.backend);
+        notices.retain(|notice| self.settings.shows_severity(notice.severity));
         notices
     }
     /// Returns the changed settings to send as ParameterStatus messages, and clears that list. The first call returns
     /// all settings that are reported to clients.
     pub fn take_parameter_changes(&mut self) -> Vec<(String, String)> {
-        let changes = std::mem::take(&mut self.changes);
+        let changes = self.outbox.take_parameter_changes();
         if let Some((_, name)) = changes.iter().rfind(|(setting, _)| setting == "application_name") {
             self.backend.set_application_name(name);
         }

@@ -4,13 +4,14 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use catalog::{
-    CatalogSnapshot,
+    CatalogSnapshot, LeasedCatalog,
     access::denied,
     error::{SqlError, SqlResult, SqlState},
     name::PG_CATALOG,
     oids,
     types::Datum,
 };
+use gateway::Gateway;
 use proto::wire::{CountersRequest, StatementsRequest, gateway_request::Body};
 use table::{
     counters::{Counter, SessionCounters, Totals},
@@ -20,7 +21,7 @@ use table::{
 
 use crate::session::{
     Session,
-    settings::{FETCH_CONSISTENCY, SEARCH_PATH, TrackFunctions},
+    settings::{FETCH_CONSISTENCY, SEARCH_PATH, Settings, TrackFunctions},
 };
 
 /// The maximum number of values that a transaction keeps under `stats_fetch_consistency = cache`.
@@ -74,6 +75,31 @@ impl CumulativeStatistics {
         self.snapshot = None;
         self.values.clear();
     }
+
+    /// Starts to time the call of a user's function if `track_functions` says so, and returns whether it does.
+    pub(crate) fn begin_tracked_call(&mut self, is_sql: bool, settings: &Settings, gateway: &Gateway) -> bool {
+        let is_tracked = match settings.typed.track_functions {
+            TrackFunctions::None => false,
+            TrackFunctions::Procedural => !is_sql,
+            TrackFunctions::All => true,
+        };
+        if is_tracked {
+            self.calls.push((gateway.config().clock.now(), Duration::ZERO));
+        }
+        is_tracked
+    }
+
+    /// Ends the innermost tracked call. It is counted for the oid `function`, which is `None` if the call has failed.
+    pub(crate) fn end_tracked_call(&mut self, function: Option<u32>, gateway: &Gateway) {
+        let (Some((started, within)), Some(oid)) = (self.calls.pop(), function) else { return };
+        let time = gateway.config().clock.now().since(started);
+        if let Some((_, of_caller)) = self.calls.last_mut() {
+            *of_caller += time;
+        }
+        self.counters.add(Counter::Calls, oid, 1);
+        self.counters.add(Counter::CallMicros, oid, time.as_micros() as u64);
+        self.counters.add(Counter::OwnCallMicros, oid, time.saturating_sub(within).as_micros() as u64);
+    }
 }
 
 /// Maps the name of each `pg_stat_get_<name>` function to the counter that it returns.
@@ -109,7 +135,7 @@ const COUNTERS: [(&str, Counter); 25] = [
 const SERVER_KINDS: [&str; 5] = ["archiver", "bgwriter", "checkpointer", "slru", "wal"];
 
 fn counter_named(name: &str) -> Option<Counter> {
-    COUNTERS.iter().find(|(known, _)| *known == name).map(|(_, counter)| *counter)
+    COUNTERS.iter().find(|(counter_name, _)| *counter_name == name).map(|(_, counter)| *counter)
 }
 
 /// Returns the oid of the view that `pg_stat_reset_shared(target)` resets. Fails with 22023 for an unknown target.
@@ -123,7 +149,7 @@ fn shared_view(target: &str) -> SqlResult<u32> {
 }
 
 /// Returns a count as its function does. A missing count is 0, except that it is NULL for a function.
-fn shown(counter: Counter, count: Option<u64>) -> Datum {
+fn counter_datum(counter: Counter, count: Option<u64>) -> Datum {
     match (counter, count) {
         (Counter::Calls | Counter::CallMicros | Counter::OwnCallMicros, None) => Datum::Null,
         (Counter::CallMicros | Counter::OwnCallMicros, Some(micros)) => Datum::Float8(micros as f64 / 1000.0),
@@ -135,28 +161,39 @@ fn shown(counter: Counter, count: Option<u64>) -> Datum {
 }
 
 /// Returns whether `oid` is that of a table, an index, a function or a database.
-fn exists(catalog: &CatalogSnapshot, oid: u32) -> bool {
+fn object_exists(catalog: &CatalogSnapshot, oid: u32) -> bool {
     match (catalog.table_with(oid), pg::oids::object_of(oid)) {
-        (Some(table), _) => oids::of(table.id) == oid || oids::indexes(table).any(|(own, _)| own == oid),
+        (Some(table), _) => oids::of(table.id) == oid || oids::indexes(table).any(|(index_oid, _)| index_oid == oid),
         (None, Some(id)) if catalog.object(id).is_some() => true,
         _ => catalog.databases().any(|database| oids::database(database.id) == oid),
     }
 }
 
-impl Session {
+/// The functions that read and reset the statistics, with the parts of the session that one call needs.
+pub(super) struct StatisticsFunctions<'a> {
+    cumulative: &'a mut CumulativeStatistics,
+    /// The current value of `stats_fetch_consistency`.
+    consistency: &'a str,
+    gateway: &'a Gateway,
+    leased: &'a LeasedCatalog,
+    catalog: Arc<CatalogSnapshot>,
+    database: u32,
+}
+
+impl StatisticsFunctions<'_> {
     /// Returns the transaction's statistics, having discarded what was read under another `stats_fetch_consistency`.
-    fn cumulative(&mut self) -> &mut CumulativeStatistics {
-        let (own, now) = (&mut self.transaction.cumulative, self.settings.show(FETCH_CONSISTENCY).unwrap_or_default());
-        if own.consistency != now {
-            now.clone_into(&mut own.consistency);
-            own.clear_snapshot();
+    fn consistent_statistics(&mut self) -> &mut CumulativeStatistics {
+        let (statistics, consistency) = (&mut *self.cumulative, self.consistency);
+        if statistics.consistency != consistency {
+            consistency.clone_into(&mut statistics.consistency);
+            statistics.clear_snapshot();
         }
-        own
+        statistics
     }
 
     async fn statistics_snapshot(&mut self) -> SqlResult<Arc<StatisticsSnapshot>> {
-        if let Some(known) = &self.cumulative().snapshot {
-            return Ok(Arc::clone(known));
+        if let Some(snapshot) = &self.consistent_statistics().snapshot {
+            return Ok(Arc::clone(snapshot));
         }
         let (client, mut sessions) = (self.gateway.client().clone(), BTreeMap::new());
         for session in client.gateways().await?.iter().flat_map(|(_, gateway)| &gateway.sessions) {
@@ -164,12 +201,12 @@ impl Session {
         }
         let (totals, summaries) = (Totals::fetch(&client).await?, statistics::summaries(&client).await?);
         let snapshot = StatisticsSnapshot { totals, summaries, sessions, taken_us: self.gateway.now_us() };
-        Ok(Arc::clone(self.cumulative().snapshot.insert(Arc::new(snapshot))))
+        Ok(Arc::clone(self.consistent_statistics().snapshot.insert(Arc::new(snapshot))))
     }
 
     /// Returns whether the object `oid` has statistics. One that the open transaction has dropped still has them.
     fn has_statistics(&self, oid: u32) -> bool {
-        exists(&self.snapshot(), oid) || exists(&self.catalog.of(self.backend.database.id), oid)
+        object_exists(&self.catalog, oid) || object_exists(&self.leased.of(self.database), oid)
     }
 
     /// Evaluates the function `pg_stat_get_<what>`. Returns NULL for a statistic that is not tracked.
@@ -181,71 +218,77 @@ impl Session {
             }
             [Datum::Oid(oid)] => *oid,
             [] if what == "snapshot_timestamp" => {
-                let own = self.cumulative();
-                let snapshot = own.snapshot.as_ref().filter(|_| own.consistency == "snapshot");
-                return Ok(snapshot.map_or(Datum::Null, |known| Datum::TimestampTz(known.taken_us.cast_signed())));
+                let statistics = self.consistent_statistics();
+                let snapshot = statistics.snapshot.as_ref().filter(|_| statistics.consistency == "snapshot");
+                return Ok(snapshot.map_or(Datum::Null, |cached| Datum::TimestampTz(cached.taken_us.cast_signed())));
             }
             _ => return Ok(Datum::Null),
         };
         if let Some(counter) = what.strip_prefix("xact_").and_then(counter_named) {
-            let count = self.transaction.cumulative.counters.get(counter, oid);
-            return Ok(shown(counter, count.filter(|_| exists(&self.snapshot(), oid))));
+            let count = self.cumulative.counters.get(counter, oid);
+            return Ok(counter_datum(counter, count.filter(|_| object_exists(&self.catalog, oid))));
         }
         let key = (oid, what.to_owned());
-        if let Some(known) = self.cumulative().values.get(&key) {
-            return Ok(known.clone());
+        if let Some(cached) = self.consistent_statistics().values.get(&key) {
+            return Ok(cached.clone());
         }
         let snapshot = self.statistics_snapshot().await?;
-        let (value, own) = (self.read_statistic(&snapshot, what, oid), self.cumulative());
-        if own.consistency == "cache" && own.values.len() < MAX_CACHED_VALUES {
-            own.values.insert(key, value.clone());
+        let (value, statistics) = (self.read_statistic(&snapshot, what, oid), self.consistent_statistics());
+        if statistics.consistency == "cache" && statistics.values.len() < MAX_CACHED_VALUES {
+            statistics.values.insert(key, value.clone());
         }
         Ok(value)
     }
 
-    fn read_statistic(&self, known: &StatisticsSnapshot, what: &str, oid: u32) -> Datum {
+    fn read_statistic(&self, snapshot: &StatisticsSnapshot, what: &str, oid: u32) -> Datum {
         if let Some(counter) = counter_named(what) {
-            let is_counting = || self.transaction.cumulative.counters.get(counter, oid).map(|_| 0);
-            let count = known.totals.get(counter, oid).or_else(is_counting);
-            return shown(counter, count.filter(|_| self.has_statistics(oid)));
+            let is_counting = || self.cumulative.counters.get(counter, oid).map(|_| 0);
+            let count = snapshot.totals.get(counter, oid).or_else(is_counting);
+            return counter_datum(counter, count.filter(|_| self.has_statistics(oid)));
         }
-        let catalog = self.snapshot();
+        let catalog = &self.catalog;
         let table = pg::oids::id_of(oid).and_then(|id| catalog.by_id(id));
-        let summary = table.and_then(|table| known.summaries.get(&table.storage_id));
+        let summary = table.and_then(|table| snapshot.summaries.get(&table.storage_id));
         let time = |micros: Option<u64>| micros.map_or(Datum::Null, |micros| Datum::TimestampTz(micros.cast_signed()));
         let analysed = |automatic: bool| {
-            time(summary.filter(|own| own.automatic == automatic && own.analysed_us > 0).map(|own| own.analysed_us))
+            time(
+                summary
+                    .filter(|summary| summary.automatic == automatic && summary.analysed_us > 0)
+                    .map(|summary| summary.analysed_us),
+            )
         };
         match what {
             "live_tuples" => {
-                let counted = table.and_then(|table| known.totals.get(Counter::LiveRows, table.contents_id()));
-                shown(Counter::LiveRows, summary.map(|own| own.rows).or(counted))
+                let counted = table.and_then(|table| snapshot.totals.get(Counter::LiveRows, table.contents_id()));
+                counter_datum(Counter::LiveRows, summary.map(|summary| summary.rows).or(counted))
             }
             "last_analyze_time" => analysed(false),
             "last_autoanalyze_time" => analysed(true),
-            "db_stat_reset_time" => time(known.totals.get(Counter::ResetTime, oid)),
+            "db_stat_reset_time" => time(snapshot.totals.get(Counter::ResetTime, oid)),
             // Conflicts with recovery occur only on a standby server.
             "db_conflict_all" => Datum::Int8(0),
-            "db_numbackends" => Datum::Int4(known.sessions.get(&oid).copied().unwrap_or(0)),
+            "db_numbackends" => Datum::Int4(snapshot.sessions.get(&oid).copied().unwrap_or(0)),
             _ => Datum::Null,
         }
     }
 
     /// Implements `pg_stat_have_stats(kind, database, object)`. Fails with 22023 for an unknown kind.
     pub(crate) async fn have_statistics(&mut self, arguments: &[Datum]) -> SqlResult<Datum> {
-        if !self.snapshot().is_superuser() {
+        if !self.catalog.is_superuser() {
             return Err(denied("permission denied for function pg_stat_have_stats"));
         }
         let [database, object] = [1, 2].map(|at: usize| arguments.get(at).and_then(Datum::as_i64).unwrap_or(0) as u32);
         let Some(Datum::Text(kind)) = arguments.first() else { return Ok(Datum::Null) };
-        let is_here = database == oids::database(self.backend.database.id);
+        let is_here = database == oids::database(self.database);
         Ok(Datum::Bool(match kind.as_str().to_lowercase().as_str() {
             "database" => object == 0 && self.has_statistics(database),
             "relation" => is_here && pg::oids::table_of(object).is_some() && self.has_statistics(object),
             "function" => is_here && !self.statistic("function_calls", &[Datum::Oid(object)]).await?.is_null(),
             "replslot" => false,
-            "subscription" => self.catalog.current().subscriptions().any(|(own, _)| oids::view(own.id) == object),
-            known if SERVER_KINDS.contains(&known) => true,
+            "subscription" => {
+                self.leased.current().subscriptions().any(|(subscription, _)| oids::view(subscription.id) == object)
+            }
+            server_kind if SERVER_KINDS.contains(&server_kind) => true,
             _ => {
                 let message = format!("invalid statistics kind: \"{}\"", kind.as_str());
                 return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
@@ -256,26 +299,28 @@ impl Session {
     /// Runs `pg_stat_reset()`, `pg_stat_reset_single_…(oid)`, `pg_stat_reset_shared(target)` or
     /// `pg_stat_statements_reset(role, database, query id)` on all nodes.
     /// Fails with 42501 unless the user is a superuser.
-    pub(crate) async fn reset_statistics(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<()> {
-        if !self.snapshot().is_superuser() {
+    pub(crate) async fn reset_statistics(&self, name: &str, arguments: &[Datum]) -> SqlResult<()> {
+        if !self.catalog.is_superuser() {
             return Err(denied(format!("permission denied for function {name}")));
         }
-        let own = CountersRequest { database_id: self.backend.database.id, ..CountersRequest::default() };
+        let of_database = CountersRequest { database_id: self.database, ..CountersRequest::default() };
         let request = match Vec::from_iter(arguments.iter().filter_map(Datum::as_i64))[..] {
             [role, database, query_id] => {
                 let (role_oid, database_oid) = (role as u32, database as u32);
                 Body::Statements(StatementsRequest { role_oid, database_oid, query_id, reset: true })
             }
-            [oid] => Body::Counters(CountersRequest { reset_oid: oid as u32, ..own }),
+            [oid] => Body::Counters(CountersRequest { reset_oid: oid as u32, ..of_database }),
             _ if let [Datum::Text(target)] = arguments => {
-                Body::Counters(CountersRequest { reset_oid: shared_view(target.as_str())?, ..own })
+                Body::Counters(CountersRequest { reset_oid: shared_view(target.as_str())?, ..of_database })
             }
-            _ => Body::Counters(CountersRequest { reset: true, ..own }),
+            _ => Body::Counters(CountersRequest { reset: true, ..of_database }),
         };
         let client = self.gateway.client().clone();
         Ok(client.ask_gateways(request).await.map(drop)?)
     }
+}
 
+impl Session {
     /// Counts a deadlock in `pg_stat_database`, if `error` reports one. Call it once for each error that leaves the
     /// session, for the client or for a function.
     pub fn count_error(&self, error: &SqlError) {
@@ -294,32 +339,6 @@ impl Session {
         });
     }
 
-    /// Starts to time the call of a user's function if `track_functions` says so, and returns whether it does.
-    pub(crate) fn begin_tracked_call(&mut self, is_sql: bool) -> bool {
-        let is_tracked = match self.settings.typed.track_functions {
-            TrackFunctions::None => false,
-            TrackFunctions::Procedural => !is_sql,
-            TrackFunctions::All => true,
-        };
-        if is_tracked {
-            self.transaction.cumulative.calls.push((self.gateway.config().clock.now(), Duration::ZERO));
-        }
-        is_tracked
-    }
-
-    /// Ends the innermost tracked call. It is counted for the oid `function`, which is `None` if the call has failed.
-    pub(crate) fn end_tracked_call(&mut self, function: Option<u32>) {
-        let own = &mut self.transaction.cumulative;
-        let (Some((started, within)), Some(oid)) = (own.calls.pop(), function) else { return };
-        let time = self.gateway.config().clock.now().since(started);
-        if let Some((_, of_caller)) = own.calls.last_mut() {
-            *of_caller += time;
-        }
-        own.counters.add(Counter::Calls, oid, 1);
-        own.counters.add(Counter::CallMicros, oid, time.as_micros() as u64);
-        own.counters.add(Counter::OwnCallMicros, oid, time.saturating_sub(within).as_micros() as u64);
-    }
-
     /// Adds a completed statement to `pg_stat_statements`. Its row count is taken from the command tag.
     pub(crate) fn count_statement(&self, sql: &str, tag: &str, started: kv::Instant) {
         let rows = tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0);
@@ -331,5 +350,16 @@ impl Session {
             rows,
             self.gateway.config().clock.now().since(started),
         );
+    }
+
+    pub(super) fn statistics_functions(&mut self) -> StatisticsFunctions<'_> {
+        StatisticsFunctions {
+            catalog: self.snapshot(),
+            cumulative: &mut self.transaction.cumulative,
+            consistency: self.settings.show(FETCH_CONSISTENCY).unwrap_or_default(),
+            gateway: &self.gateway,
+            leased: &self.catalog,
+            database: self.backend.database.id,
+        }
     }
 }

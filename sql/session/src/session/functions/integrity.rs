@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use crate::session::node::SqlNode;
 use catalog::{
     CatalogSnapshot, Table,
     access::denied,
@@ -20,7 +19,7 @@ use proto::wire::{CheckTablesRequest, CheckTablesResponse, TableFault};
 use system::access::privileges;
 use table::reader::Reader;
 
-use crate::session::{Session, host::evaluator::SessionEvaluator};
+use crate::session::{Session, host::evaluator::SessionEvaluator, node::SqlNode};
 
 const FUNCTION: &str = "flaredb.check_table";
 /// The database in which `flaredb ctl check` looks up a table if no database is given.
@@ -37,7 +36,7 @@ fn table_of(catalog: &CatalogSnapshot, oid: u32) -> SqlResult<&Table> {
     if let Some(table) = pg::oids::id_of(oid).and_then(|id| catalog.by_id(id)) {
         return Ok(table);
     }
-    let index = catalog.tables().flat_map(|table| oids::indexes(table)).find(|(known, _)| *known == oid);
+    let index = catalog.tables().flat_map(|table| oids::indexes(table)).find(|(index_oid, _)| *index_oid == oid);
     Err(match index.map(|(_, name)| name.clone()).or_else(|| Some(catalog.securable(oid)?.name)) {
         Some(name) => {
             SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a stored table or materialized view"))
@@ -67,7 +66,7 @@ impl Session {
     }
 
     async fn check_table(&mut self, oid: u32) -> SqlResult<Vec<Fault>> {
-        if self.is_past() {
+        if self.transaction.is_past() {
             return Err(SqlError::unsupported(format!("{FUNCTION} AS OF SYSTEM TIME")));
         }
         loop {
@@ -75,7 +74,7 @@ impl Session {
             let table = table_of(&catalog, oid)?;
             authorize(&catalog, table)?;
             let tables = tables_read(&catalog, table.id);
-            self.lock_for(FUNCTION, |_| tables.iter().map(|id| (*id, Mode::AccessShare)).collect()).await?;
+            self.lock_tables_for(FUNCTION, |_| tables.iter().map(|id| (*id, Mode::AccessShare)).collect()).await?;
             let (reader, _) = self.newest_reader(&tables).await?;
             // ACCESS SHARE does not block every schema change. So start over if a table's definition has changed while
             // the locks and the snapshot were taken.
@@ -85,7 +84,7 @@ impl Session {
                 let (guard, evaluator) = (self.guard(), SessionEvaluator::for_indexes(self, table));
                 let faults =
                     guard.run(integrity::check(&catalog, &reader, &settings, &evaluator, table.id).boxed()).await?;
-                return self.checked().map(|()| faults);
+                return self.transaction.check_schema_current(&self.catalog).map(|()| faults);
             }
         }
     }

@@ -5,19 +5,20 @@
 pub(super) mod cumulative_statistics;
 mod integrity;
 pub(super) mod large_objects;
-pub mod origins;
+pub(super) mod origins;
 mod record_functions;
 mod sizes;
-mod xid;
+pub(super) mod xid;
 
 use std::{sync::Arc, time::Duration};
 
 use catalog::{
     access::SequenceUse,
     error::{Severity, SqlError, SqlResult, SqlState},
-    types::{Datum, PgType},
+    types::{Datum, FormatSettings, PgType},
 };
 use gateway::{
+    Gateway,
     advisory::{AdvisoryRequest, Name, Scope},
     backend::Backend,
 };
@@ -29,6 +30,7 @@ use super::{
     transaction::{State, retry::is_repeatable_function},
     walsender::slots,
 };
+use crate::session::settings::identity;
 
 /// The longest sleep or wait. Longer ones are clamped to it, to avoid overflow.
 const MAX_WAIT: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -40,7 +42,7 @@ const OF_TRANSACTION: [&str; 3] = ["transaction_isolation", "transaction_read_on
 
 /// Returns whether the setting is a mode of the current transaction, such as `transaction_isolation`.
 pub(crate) fn is_transaction_mode(name: &str) -> bool {
-    OF_TRANSACTION.iter().any(|known| known.eq_ignore_ascii_case(name))
+    OF_TRANSACTION.iter().any(|mode| mode.eq_ignore_ascii_case(name))
 }
 
 /// The result of a function that returns `void`.
@@ -61,38 +63,38 @@ fn is_true(arguments: &[Datum], at: usize) -> bool {
 
 impl Session {
     /// Evaluates the built-in function `name`. Fails with 0A000 if it is not implemented.
-    pub(crate) async fn call(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
+    pub(crate) async fn call_function(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
         let is_transactional_message = name == "pg_logical_emit_message" && is_true(arguments, 0);
         if !is_repeatable_function(name) && !is_transactional_message {
-            self.note_lasting_effect();
+            self.transaction.note_lasting_effect();
         }
         match name {
             "pg_notify" => {
-                let said = |at: usize| text(arguments, at).unwrap_or_default();
-                self.backend.pending.lock().notify(said(0), said(1))?;
+                let argument = |at: usize| text(arguments, at).unwrap_or_default();
+                self.backend.pending.lock().notify(argument(0), argument(1))?;
                 Ok(void())
             }
             "set_config" => self.set_config(arguments),
             "pg_stat_reset_subscription_stats" => {
                 Box::pin(self.reset_subscription_statistics(arguments.first())).await.map(|()| void())
             }
-            _ if slots::is_function(name) => Box::pin(self.slot_function(name, arguments)).await,
+            _ if slots::is_function(name) => Box::pin(self.slots().slot_function(name, arguments)).await,
             _ if arguments.iter().any(Datum::is_null) => Ok(Datum::Null),
-            _ => self.call_strict(name, arguments).await,
+            _ => self.call_strict_function(name, arguments).await,
         }
     }
 
     /// Evaluates a built-in function whose result is NULL for a NULL argument. `arguments` has none.
-    async fn call_strict(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
+    async fn call_strict_function(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
         match name {
             _ if let Some(what) = name.strip_prefix("pg_replication_origin_") => {
                 Box::pin(self.origin_function(what, arguments)).await
             }
             "current_query" => Ok(Datum::text(self.backend.current_query())),
             "current_setting" => self.current_setting(arguments),
-            "setseed" if let [Datum::Float8(seed)] = arguments => self.set_seed(*seed).map(|()| void()),
+            "setseed" if let [Datum::Float8(seed)] = arguments => self.transaction.set_seed(*seed).map(|()| void()),
             "pg_client_encoding" => Ok(Datum::text(self.client_encoding().name())),
-            "pg_blocking_pids" => Box::pin(self.blocking_pids(&arguments[0])).await,
+            "pg_blocking_pids" => Box::pin(blocking_pids(&self.gateway, &self.settings.format, &arguments[0])).await,
             // ALTER SYSTEM takes effect at its commit, so nothing is left to reload.
             "pg_reload_conf" => match self.snapshot().is_superuser() {
                 true => Ok(Datum::Bool(true)),
@@ -102,44 +104,52 @@ impl Session {
                 let place = arguments[0].as_i64().unwrap_or(0) as usize;
                 Ok(self.gateway.channels().channel_of(&self.backend, place).map_or(Datum::Null, Datum::text))
             }
-            "pg_cancel_backend" => self.signal(arguments, false).await,
-            "pg_terminate_backend" => self.signal(arguments, true).await,
+            "pg_cancel_backend" => self.signal_backend(arguments, false).await,
+            "pg_terminate_backend" => self.signal_backend(arguments, true).await,
             "pg_sleep" | "pg_sleep_for" | "pg_sleep_until" => {
-                let wait = self.wait_of(arguments);
-                let clock = Arc::clone(&self.gateway.config().clock);
-                if !wait.is_zero() {
-                    clock.sleep(wait).await;
+                let duration = sleep_duration(&self.gateway, arguments);
+                if !duration.is_zero() {
+                    self.gateway.config().clock.sleep(duration).await;
                 }
                 Ok(void())
             }
             pg::check_table::NAME => Box::pin(self.call_check_table(&arguments[0])).await,
-            "pg_event_trigger_table_rewrite_oid" | "pg_event_trigger_table_rewrite_reason" => self.table_rewrite(name),
+            "pg_event_trigger_table_rewrite_oid" | "pg_event_trigger_table_rewrite_reason" => {
+                self.transaction.routines.table_rewrite(name)
+            }
             "pg_logical_emit_message" => Box::pin(self.emit_message(arguments)).await,
             "pg_export_snapshot" => self.export_snapshot().await.map(Datum::text),
             _ if large_objects::is_function(name) => Box::pin(self.large_object_function(name, arguments)).await,
             _ if name.starts_with("pg_stat_reset") || name == "pg_stat_statements_reset" => {
-                self.reset_statistics(name, arguments).await.map(|()| void())
+                self.statistics_functions().reset_statistics(name, arguments).await.map(|()| void())
             }
-            _ if let Some(what) = name.strip_prefix("pg_stat_get_") => self.statistic(what, arguments).await,
-            "pg_stat_have_stats" => Box::pin(self.have_statistics(arguments)).await,
-            "pg_stat_clear_snapshot" => Ok(self.clear_statistics_snapshot()),
-            "pg_settings_get_flags" => self.setting_flags(text(arguments, 0).unwrap_or_default()),
+            _ if let Some(what) = name.strip_prefix("pg_stat_get_") => {
+                self.statistics_functions().statistic(what, arguments).await
+            }
+            "pg_stat_have_stats" => Box::pin(self.statistics_functions().have_statistics(arguments)).await,
+            "pg_stat_clear_snapshot" => {
+                self.transaction.cumulative.clear_snapshot();
+                Ok(void())
+            }
+            "pg_settings_get_flags" => setting_flags(&self.settings, text(arguments, 0).unwrap_or_default()),
             "pg_postmaster_start_time" | "pg_conf_load_time" => {
                 Ok(Datum::TimestampTz(self.gateway.started_us() as i64))
             }
             "txid_current_if_assigned" | "pg_current_xact_id_if_assigned" if self.backend.xid() == 0 => Ok(Datum::Null),
-            "txid_status" | "pg_xact_status" => self.xid_status(&arguments[0]).await,
+            "txid_status" | "pg_xact_status" => xid::xid_status(&self.gateway, &arguments[0]).await,
             "txid_current" | "txid_current_if_assigned" => Ok(Datum::Int8(self.xid().await?.cast_signed())),
             "pg_current_xact_id" | "pg_current_xact_id_if_assigned" => {
                 Ok(Datum::Other(self.xid().await?.to_be_bytes().to_vec().into()))
             }
             "txid_current_snapshot" => self.xid_snapshot(xid::TXID_SNAPSHOT).await,
             "pg_current_snapshot" => self.xid_snapshot(xid::PG_SNAPSHOT).await,
-            _ if name.ends_with("_size") => self.size(name, arguments).await,
-            "pg_sequence_last_value" => self.last_value(&arguments[0]).await,
+            _ if name.ends_with("_size") => {
+                sizes::size(&self.gateway, &self.snapshot(), &self.catalog, name, arguments).await
+            }
+            "pg_sequence_last_value" => self.sequence_last_value(&arguments[0]).await,
             _ => match AdvisoryCall::named(name) {
                 Some(locking) => {
-                    let (backend, timeout) = (Arc::clone(&self.backend), self.lock_timeout());
+                    let (backend, timeout) = (Arc::clone(&self.backend), self.settings.typed.lock_timeout);
                     backend.advisory.set_timeout(timeout);
                     locking.run(&backend, arguments).await
                 }
@@ -150,7 +160,7 @@ impl Session {
 
     /// Implements `pg_cancel_backend` and `pg_terminate_backend` for a session on any node. Returns whether the session
     /// exists. With a timeout in milliseconds as the second argument, waits and returns whether the session has ended.
-    async fn signal(&mut self, arguments: &[Datum], terminate: bool) -> SqlResult<Datum> {
+    async fn signal_backend(&mut self, arguments: &[Datum], terminate: bool) -> SqlResult<Datum> {
         let timeout_ms = u64::try_from(arguments.get(1).and_then(|timeout| timeout.as_i64()).unwrap_or(0))
             .map_err(|_| SqlError::new(SqlState("22003"), "\"timeout\" must not be negative"))?;
         let pid = arguments[0].as_i64().and_then(|pid| u32::try_from(pid).ok()).filter(|pid| *pid > 0);
@@ -163,7 +173,7 @@ impl Session {
             if targets.is_empty() {
                 return Ok(Datum::Bool(false));
             }
-            targets.iter().try_for_each(|target| self.check_signal(&target.user, terminate))?;
+            targets.iter().try_for_each(|target| identity::check_signal(&self.snapshot(), &target.user, terminate))?;
         }
         let signal = SignalRequest { pid, terminate, ..Default::default() };
         let exists = self.gateway.backends().signal(&signal) || client.signal(signal).await?;
@@ -185,7 +195,7 @@ impl Session {
     }
 
     /// Returns the last value that a sequence has issued; NULL before the first one.
-    async fn last_value(&mut self, oid: &Datum) -> SqlResult<Datum> {
+    async fn sequence_last_value(&mut self, oid: &Datum) -> SqlResult<Datum> {
         let id = oid.as_i64().and_then(|oid| pg::oids::id_of(oid as u32));
         let snapshot = self.snapshot();
         let Some(sequence) = id.and_then(|id| snapshot.sequence(id)) else { return Ok(Datum::Null) };
@@ -200,14 +210,14 @@ impl Session {
     }
 
     /// Returns a copy of the settings as SHOW reports them, including the current transaction's modes.
-    pub(crate) fn seen_settings(&self) -> SqlResult<Settings> {
+    pub(crate) fn settings_with_modes(&self) -> SqlResult<Settings> {
         let mut settings = self.settings.clone();
         let (read_only, deferrable) = match &self.transaction.state {
             State::Open(open) => (open.read_only, open.deferrable),
             _ => (settings.typed.default_read_only, settings.typed.default_deferrable),
         };
         let shown = |truth| if truth { "on" } else { "off" };
-        let values = [self.isolation()?.name(), shown(read_only), shown(deferrable)];
+        let values = [self.transaction.isolation(&self.settings)?.name(), shown(read_only), shown(deferrable)];
         for (name, value) in OF_TRANSACTION.into_iter().zip(values) {
             if settings.show(name)? != value {
                 settings.put(name, value.to_owned());
@@ -218,28 +228,12 @@ impl Session {
 
     fn current_setting(&self, arguments: &[Datum]) -> SqlResult<Datum> {
         let name = text(arguments, 0).unwrap_or_default();
-        let seen = is_transaction_mode(name).then(|| self.seen_settings()).transpose()?;
-        match seen.as_ref().unwrap_or(&self.settings).show(name) {
+        let with_modes = is_transaction_mode(name).then(|| self.settings_with_modes()).transpose()?;
+        match with_modes.as_ref().unwrap_or(&self.settings).show(name) {
             Ok(value) => Ok(Datum::text(value)),
             Err(error) if is_true(arguments, 1) && error.sqlstate == SqlState::UNDEFINED_OBJECT => Ok(Datum::Null),
             Err(error) => Err(error),
         }
-    }
-
-    /// Implements `pg_stat_clear_snapshot`.
-    fn clear_statistics_snapshot(&mut self) -> Datum {
-        self.transaction.cumulative.clear_snapshot();
-        void()
-    }
-
-    /// Implements `pg_settings_get_flags`, which is NULL for an unknown setting.
-    fn setting_flags(&self, name: &str) -> SqlResult<Datum> {
-        if self.settings.show(name).is_err() {
-            return Ok(Datum::Null);
-        }
-        let flags = super::settings::descriptions::flags_of(name).map(str::to_owned);
-        let array = PgType::Text.array().ok_or_else(|| SqlError::internal("text has no array type"))?;
-        catalog::types::values::datum(system::access::privileges::array(flags), array.plain())
     }
 
     /// Implements `set_config`, where NULL resets the setting. Returns the new value. Fails with 42704, 22023 or 55P02.
@@ -248,39 +242,9 @@ impl Session {
             .ok_or_else(|| SqlError::new(SqlState::NULL_VALUE_NOT_ALLOWED, "SET requires parameter name"))?;
         match text(arguments, 1) {
             Some(value) if is_transaction_mode(name) => self.set_transaction_mode(name, value, true)?,
-            value => self.assign(name, value, is_true(arguments, 2))?,
+            value => self.assign_setting(name, value, is_true(arguments, 2))?,
         }
         self.current_setting(&arguments[..1])
-    }
-
-    /// `pg_blocking_pids`: the sessions of all nodes that keep the session `pid` from getting a lock.
-    async fn blocking_pids(&mut self, pid: &Datum) -> SqlResult<Datum> {
-        let mut waits = system::cluster::lock_waits::fetch(self.gateway.client()).await?;
-        let wait = pid.as_i64().and_then(|pid| waits.remove(&u32::try_from(pid).ok()?)).unwrap_or_default();
-        let list = format!("{{{}}}", Vec::from_iter(wait.blockers.iter().map(u32::to_string)).join(","));
-        let array = PgType::Int4.array().ok_or_else(|| SqlError::internal("integer has no array type"))?;
-        catalog::types::text::parse(&list.into(), array.plain(), &self.settings.format)
-    }
-
-    /// Returns the duration of a `pg_sleep` function, whose argument is seconds, an interval, or an end time.
-    fn wait_of(&self, arguments: &[Datum]) -> Duration {
-        let micros = match &arguments[0] {
-            Datum::Float8(seconds) => {
-                let wait = Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(MAX_WAIT);
-                return wait.min(MAX_WAIT);
-            }
-            Datum::TimestampTz(until) => until.saturating_sub(self.gateway.now_us() as i64),
-            Datum::Other(bytes) => {
-                // An interval's binary form: microseconds, days, months.
-                let number = |at: std::ops::Range<usize>| {
-                    bytes.get(at).map_or(0, |bytes| bytes.iter().fold(0_u64, |sum, byte| sum << 8 | u64::from(*byte)))
-                };
-                let days = i64::from(number(8..12) as i32) + 30 * i64::from(number(12..16) as i32);
-                (number(0..8) as i64).saturating_add(days.saturating_mul(MICROS_A_DAY))
-            }
-            _ => 0,
-        };
-        Duration::from_micros(u64::try_from(micros).unwrap_or(0)).min(MAX_WAIT)
     }
 }
 
@@ -352,4 +316,44 @@ impl AdvisoryCall {
             }
         }
     }
+}
+
+/// Implements `pg_settings_get_flags`, which is NULL for an unknown setting.
+fn setting_flags(settings: &Settings, name: &str) -> SqlResult<Datum> {
+    if settings.show(name).is_err() {
+        return Ok(Datum::Null);
+    }
+    let flags = super::settings::descriptions::flags_of(name).map(str::to_owned);
+    let array = PgType::Text.array().ok_or_else(|| SqlError::internal("text has no array type"))?;
+    catalog::types::values::datum(system::access::privileges::array(flags), array.plain())
+}
+
+/// `pg_blocking_pids`: the sessions of all nodes that keep the session `pid` from getting a lock.
+async fn blocking_pids(gateway: &Gateway, format: &FormatSettings, pid: &Datum) -> SqlResult<Datum> {
+    let mut waits = system::cluster::lock_waits::fetch(gateway.client()).await?;
+    let wait = pid.as_i64().and_then(|pid| waits.remove(&u32::try_from(pid).ok()?)).unwrap_or_default();
+    let list = format!("{{{}}}", Vec::from_iter(wait.blockers.iter().map(u32::to_string)).join(","));
+    let array = PgType::Int4.array().ok_or_else(|| SqlError::internal("integer has no array type"))?;
+    catalog::types::text::parse(&list.into(), array.plain(), format)
+}
+
+/// Returns the duration of a `pg_sleep` function, whose argument is seconds, an interval, or an end time.
+fn sleep_duration(gateway: &Gateway, arguments: &[Datum]) -> Duration {
+    let micros = match &arguments[0] {
+        Datum::Float8(seconds) => {
+            let wait = Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(MAX_WAIT);
+            return wait.min(MAX_WAIT);
+        }
+        Datum::TimestampTz(until) => until.saturating_sub(gateway.now_us() as i64),
+        Datum::Other(bytes) => {
+            // An interval's binary form: microseconds, days, months.
+            let number = |at: std::ops::Range<usize>| {
+                bytes.get(at).map_or(0, |bytes| bytes.iter().fold(0_u64, |sum, byte| sum << 8 | u64::from(*byte)))
+            };
+            let days = i64::from(number(8..12) as i32) + 30 * i64::from(number(12..16) as i32);
+            (number(0..8) as i64).saturating_add(days.saturating_mul(MICROS_A_DAY))
+        }
+        _ => 0,
+    };
+    Duration::from_micros(u64::try_from(micros).unwrap_or(0)).min(MAX_WAIT)
 }

@@ -37,11 +37,11 @@ impl SessionHost<'_> {
         Arc::clone(self.calls.catalog.borrow_mut().get_or_insert_with(|| self.session.borrow().snapshot()))
     }
 
-    /// Returns the catalog that built-in functions describe ([`Session::described_catalog`]).
+    /// Returns the catalog that built-in functions describe , which a `table_rewrite` trigger sees changed.
     pub(crate) fn described_catalog(&self) -> Arc<CatalogSnapshot> {
         let catalog = self.function_catalog();
         match self.session.try_borrow() {
-            Ok(session) => session.described_catalog(catalog),
+            Ok(session) => session.transaction.routines.described_catalog(catalog),
             Err(_) => catalog,
         }
     }
@@ -97,14 +97,14 @@ impl pg::Host for SessionHost<'_> {
 
     fn transaction_start(&self) -> Option<i64> {
         (self.scope.may_commit && self.calls.has_requested.get())
-            .then(|| self.session.borrow().shared_facts().transaction_start)
+            .then(|| self.session.borrow().shared_session_snapshot().transaction_start)
     }
 
     fn note_random_use(&self) {
         if let Ok(mut session) = self.session.try_borrow_mut()
             && session.transaction.routines.is_seeded
         {
-            session.note_lasting_effect();
+            session.transaction.note_lasting_effect();
         }
     }
 
@@ -135,17 +135,21 @@ impl pg::Host for SessionHost<'_> {
 
     fn leave_function(&self) -> pg::Result<()> {
         self.request(|session| {
-            session.leave_frames(session.settings.frames().saturating_sub(1));
+            let depth = session.settings.frames().saturating_sub(1);
+            session.settings.leave_frames(depth);
             Ok(())
         })
     }
 
     fn begin_tracked_call(&self, is_sql: bool) -> bool {
-        self.session.try_borrow_mut().is_ok_and(|mut session| session.begin_tracked_call(is_sql))
+        let Ok(mut session) = self.session.try_borrow_mut() else { return false };
+        let Session { transaction, settings, gateway, .. } = &mut **session;
+        transaction.cumulative.begin_tracked_call(is_sql, settings, gateway)
     }
 
     fn end_tracked_call(&self, function: Option<u32>) {
-        self.session.borrow_mut().end_tracked_call(function);
+        let Session { transaction, gateway, .. } = &mut **self.session.borrow_mut();
+        transaction.cumulative.end_tracked_call(function, gateway);
     }
 
     fn next_value(&self, schema: &str, sequence: &str) -> pg::Result<i64> {
@@ -177,7 +181,7 @@ impl pg::Host for SessionHost<'_> {
     }
 
     fn set_value(&self, schema: &str, sequence: &str, value: i64, called: bool) -> pg::Result<i64> {
-        self.session.borrow_mut().note_lasting_effect();
+        self.session.borrow_mut().transaction.note_lasting_effect();
         let (sequence, session) = (self.usable_sequence(schema, sequence, SequenceUse::Set)?, self.session.borrow());
         let value = self.guard.block_on(session.backend.sequences.set(&sequence, value, called)).flatten();
         value.inspect_err(|error| session.count_error(error)).map_err(outside)
@@ -199,7 +203,7 @@ impl pg::Host for SessionHost<'_> {
     fn check_notice(&self, notice: &pg::Error) -> pg::Result<()> {
         let session = self.session.borrow();
         let encoding = session.client_encoding();
-        if !encoding.converts() || !session.settings.shows(severity_of(notice)) {
+        if !encoding.converts() || !session.settings.shows_severity(severity_of(notice)) {
             return Ok(());
         }
         let texts = [Some(notice.message()), notice.detail(), notice.hint()];
@@ -226,7 +230,7 @@ impl pg::Host for SessionHost<'_> {
             arguments.iter().zip(types).map(datum).collect::<Result<_, _>>().map_err(outside)?;
         let value = match functions::call(name, &self.described_catalog(), &arguments) {
             Some(value) => value.map_err(outside)?,
-            None => self.request(|session| self.guard.block_on(session.call(name, &arguments))?)?,
+            None => self.request(|session| self.guard.block_on(session.call_function(name, &arguments))?)?,
         };
         match PgType::from_oid(gives) {
             Some(PgType::Void) if value.is_null() => Ok(Value::Null),

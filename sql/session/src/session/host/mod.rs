@@ -1,7 +1,7 @@
 //! Gives the executor and running functions access to their session. Implements the executor's [`Backend`] trait.
 
 pub(super) mod clock;
-pub mod evaluator;
+pub(super) mod evaluator;
 mod function_host;
 mod nested;
 pub(super) mod nested_reads;
@@ -20,16 +20,17 @@ use table::reader::Reader;
 
 use self::nested_reads::{NestedReads, note_observation, only_reads};
 use super::Session;
+use crate::session::functions::origins;
 
 /// The interface through which a running statement and its functions access the session. A nested statement borrows the
 /// session from its parent's `SessionHost`, and creates a `SessionHost` of its own.
 pub struct SessionHost<'a> {
-    pub session: RefCell<&'a mut Session>,
-    pub guard: StatementGuard,
-    pub scope: HostScope<'a>,
-    pub calls: function_host::HostState,
-    pub inserts: write_host::NestedInserts,
-    pub reads: NestedReads,
+    pub(super) session: RefCell<&'a mut Session>,
+    pub(super) guard: StatementGuard,
+    pub(super) scope: HostScope<'a>,
+    calls: function_host::HostState,
+    inserts: write_host::NestedInserts,
+    reads: NestedReads,
 }
 
 /// The context in which expressions are evaluated. The default value means that no query is running.
@@ -60,7 +61,7 @@ impl Session {
         scope: HostScope<'_>,
         work: impl FnOnce(&SessionHost<'_>, &Runtime<'_>) -> SqlResult<T>,
     ) -> SqlResult<T> {
-        let (facts, guard, depth) = (self.shared_facts(), self.guard(), self.settings.frames());
+        let (session_snapshot, guard, depth) = (self.shared_session_snapshot(), self.guard(), self.settings.frames());
         let host = SessionHost {
             session: RefCell::new(self),
             guard,
@@ -69,7 +70,7 @@ impl Session {
             inserts: Default::default(),
             reads: Default::default(),
         };
-        let result = work(&host, &Runtime::new(&facts, names, &host));
+        let result = work(&host, &Runtime::new(&session_snapshot, names, &host));
         let result = match (result, host.verify_carried_keys()) {
             // INSERTs in functions may postpone their uniqueness checks until here. A violation takes precedence over
             // an error from `work`, because the INSERT ran first.
@@ -80,7 +81,7 @@ impl Session {
         };
         drop(host);
         // A cancelled function does not undo its SET clauses and its SECURITY DEFINER user, so undo them here.
-        self.leave_frames(depth);
+        self.settings.leave_frames(depth);
         // An error loses its FATAL severity on its way through a function, so return the original termination error.
         result.map_err(|error| self.backend.cancel.check_terminated().err().unwrap_or(error))
     }
@@ -102,14 +103,14 @@ impl Backend for SessionHost<'_> {
         note_observation();
         let session = self.session.borrow();
         if let SystemRelation::Table { name, .. } = &scan.relation
-            && let Some(rows) = session.own_table(name)?
+            && let Some(rows) = session.session_table(name)?
         {
             return Ok(Arc::new(rows));
         }
-        let (mut snapshot, facts) = (session.snapshot(), session.shared_facts());
+        let (mut snapshot, session_snapshot) = (session.snapshot(), session.shared_session_snapshot());
         // A sample of rows can be decoded only with the descriptor that fits the stored rows.
         if !system::reader::reads_samples(scan) {
-            snapshot = session.described_catalog(snapshot);
+            snapshot = session.transaction.routines.described_catalog(snapshot);
         }
         let catalogs = |databases: Vec<catalog::Database>| {
             let others = databases.into_iter().filter(|other| other.id != session.backend.database.id);
@@ -121,14 +122,14 @@ impl Backend for SessionHost<'_> {
                 return self.guard.block_on(Box::pin(system::reader::pg_shdepend(&databases, txn)))?;
             }
             if name == "pg_replication_origin_status" {
-                session.check_origin_status_privilege()?;
+                origins::check_origin_status_privilege(&session.snapshot())?;
             }
             if subscriptions::NAMES.contains(&name.as_str()) {
                 let databases = catalogs(replication::subscription::databases(&session.catalog.current()));
                 return self.guard.block_on(Box::pin(subscriptions::rows(name, &databases, txn)))?.map(Arc::new);
             }
         }
-        let rows = system::reader::of_scan(scan, &snapshot, &facts, &session.backend.sequences, txn);
+        let rows = system::reader::of_scan(scan, &snapshot, &session_snapshot, &session.backend.sequences, txn);
         self.guard.block_on(Box::pin(rows))?
     }
 

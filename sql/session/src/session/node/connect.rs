@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::session::node::SqlNode;
 use catalog::{
     access::{Securable, denied},
     error::{SqlError, SqlResult, SqlState},
@@ -11,7 +10,7 @@ use catalog::{
 use futures::{FutureExt, future::BoxFuture};
 use gateway::{config::Startup, login};
 
-use crate::session::{LocalSession, Session};
+use crate::session::{LocalSession, Session, node::SqlNode};
 
 impl SqlNode {
     /// Runs a statement for an administrator, as `postgres`, bypassing the login rules and the role's options.
@@ -37,10 +36,10 @@ impl SqlNode {
         let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
         let startup = Startup { user: POSTGRES.into(), database: database.into(), parameters, ..Startup::default() };
         let database = catalog.current().database(database)?;
-        Session::new(Arc::clone(self), Arc::clone(catalog), (&startup, catalog::role::POSTGRES_OID, database))
+        Session::new(Arc::clone(self), Arc::clone(catalog), &startup, catalog::role::POSTGRES_OID, database)
     }
 
-    /// Creates a session for a client that has authenticated as [`Gateway::proof`] requires.
+    /// Creates a session for a client that has authenticated as [`gateway::Gateway::proof`] requires.
     ///
     /// Fails with 28000 if the role may not log in, 3D000 for an unknown database, and 42501 without CONNECT or, for
     /// a replication connection, REPLICATION. Fails with 53300 if a connection limit is reached on this node, and 57P03
@@ -53,7 +52,7 @@ impl SqlNode {
             return Err(denied("must be superuser or replication role to start walsender".to_owned()).fatal());
         }
         let name = &startup.database;
-        let Some(database) = current.databases().find(|known| known.name == *name) else {
+        let Some(database) = current.databases().find(|database| database.name == *name) else {
             let message = format!("database \"{name}\" does not exist");
             return Err(SqlError::new(SqlState::INVALID_CATALOG_NAME, message).fatal());
         };
@@ -66,7 +65,7 @@ impl SqlNode {
             return Err(error.with_detail("User does not have CONNECT privilege.").fatal());
         }
         let id = database.id;
-        let session = Session::new(Arc::clone(self), Arc::clone(catalog), (&startup, role.oid, database))?;
+        let session = Session::new(Arc::clone(self), Arc::clone(catalog), &startup, role.oid, database)?;
         // As in PostgreSQL, the limits of roles and databases leave replication connections and workers out.
         let of_role = self.gateway.backends().count(|backend| backend.role == role.oid && backend.is_client_backend());
         let of_database =

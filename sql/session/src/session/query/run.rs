@@ -66,8 +66,8 @@ impl Session {
     }
 
     /// Returns the row locking options of the running statement.
-    pub(crate) fn locking(&mut self, sql: &str) -> SqlResult<RowLocking> {
-        let timeout = self.lock_timeout();
+    pub(crate) fn row_locking(&mut self, sql: &str) -> SqlResult<RowLocking> {
+        let timeout = self.settings.typed.lock_timeout;
         let isolation = self.open(false)?.isolation;
         Ok(RowLocking { isolation, timeout, label: locking::label(sql) })
     }
@@ -78,11 +78,6 @@ impl Session {
             State::Open(open) => open.now_us,
             _ => self.transaction.message_us.unwrap_or_else(|| self.gateway.now_us()) as i64,
         }
-    }
-
-    /// Returns `lock_timeout`; `None` means no limit.
-    pub(crate) fn lock_timeout(&self) -> Option<Duration> {
-        self.settings.typed.lock_timeout
     }
 
     /// Starts a new statement: clears earlier cancel requests and per-statement state, and starts `statement_timeout`.
@@ -107,14 +102,14 @@ impl Session {
 
     /// Starts a portal's statement. `last` means that no statement follows before the Sync or the end of the Query
     /// message. If no transaction is open either, the statement runs as a transaction of its own.
-    pub(crate) async fn start(&mut self, portal: &mut Portal, last: bool) -> SqlResult<RunningStatement> {
+    pub(crate) async fn start_portal(&mut self, portal: &mut Portal, last: bool) -> SqlResult<RunningStatement> {
         if !portal.plan.ends_transaction() && !matches!(portal.plan.kind, PlanKind::Empty) {
             self.transaction.check()?;
         }
         portal.started =
             statement_statistics::are_counted(&self.catalog.current()).then(|| self.gateway.config().clock.now());
         if matches!(portal.plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) {
-            return self.rows(portal, last).await;
+            return self.run_rows_statement(portal, last).await;
         }
         let single = last && matches!(self.transaction.state, State::Idle);
         let has_steps = matches!(portal.plan.kind, PlanKind::CreateAs(_))
@@ -122,7 +117,7 @@ impl Session {
         let (checkpoint, mut retries) = ((single && has_steps).then(|| Box::new(self.checkpoint())), 0);
         loop {
             match (self.start_command(portal, single).await, &checkpoint) {
-                (Err(error), Some(checkpoint)) if self.may_retry(&error) && retries < STEP_RETRIES => {
+                (Err(error), Some(checkpoint)) if self.transaction.may_retry(&error) && retries < STEP_RETRIES => {
                     retries += 1;
                     self.rewind(checkpoint);
                 }
@@ -152,8 +147,10 @@ impl Session {
         single: bool,
     ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            if !matches!(portal.plan.kind, PlanKind::Empty | PlanKind::Command(_) | PlanKind::Prepare(_))
-                && portal.prepared.utility.as_ref().is_none_or(|statement| statement.needs_thread())
+            if !matches!(
+                portal.plan.kind,
+                PlanKind::Empty | PlanKind::Control(_) | PlanKind::Execute(_) | PlanKind::Prepare(_)
+            ) && portal.prepared.utility.as_ref().is_none_or(|statement| statement.needs_thread())
             {
                 thread::enter().await?;
             }
@@ -164,22 +161,20 @@ impl Session {
                     Some(statement) => statement.run(self, single).await,
                     None => Err(SqlError::internal("a utility statement without its parse tree")),
                 },
-                PlanKind::Command(statement) if matches!(*statement, sqlparser::ast::Statement::Execute { .. }) => {
-                    Box::pin(self.execute_prepared(&statement, portal, single)).await
-                }
-                PlanKind::Command(statement) => match portal.plan.as_of.clone() {
-                    None => Box::pin(self.command(&statement, single)).await,
-                    Some(moment) => Box::pin(self.command_as_of(&statement, single, &moment)).await,
+                PlanKind::Execute(execute) => Box::pin(self.execute_prepared(&execute, portal, single)).await,
+                PlanKind::Control(statement) => match portal.plan.as_of.clone() {
+                    None => Box::pin(self.run_control(&statement, single)).await,
+                    Some(as_of_time) => Box::pin(self.run_control_as_of(&statement, single, &as_of_time)).await,
                 },
                 PlanKind::Define(tag) => Box::pin(self.schema_change(SchemaStatement::Define(sql, tag), single)).await,
                 PlanKind::CreateAs(create) => {
-                    self.create_as(&create, (&*portal.plan.param_types, &*portal.params), single).await
+                    self.create_as(&create, &*portal.plan.param_types, &*portal.params, single).await
                 }
 
-                PlanKind::Copy(copy) => self.copy(&copy, single).await,
+                PlanKind::Copy(copy) => self.start_copy(&copy, single).await,
                 PlanKind::Declare(declare) => {
                     let types = portal.plan.param_types.clone();
-                    self.declare((&declare, &portal.prepared.sql), types, portal.params.clone(), single)
+                    self.declare_cursor(&declare, &portal.prepared.sql, types, portal.params.clone(), single)
                 }
                 PlanKind::Explain(explain) => self.explain_statement(&explain, portal, single).await,
                 PlanKind::Prepare(prepare) => {
@@ -200,9 +195,9 @@ impl Session {
     /// Runs a utility statement, such as DDL, that a function has issued. Returns the row count in its command tag, or
     /// 0.
     pub async fn run_utility(&mut self, text: &str) -> SqlResult<u64> {
-        let prepared = self.prepare_read(
+        let prepared = self.prepare_classified(
             text.to_owned(),
-            crate::session::utility::read(text, &self.backend.database.name)?,
+            crate::session::utility::classify(text, &self.backend.database.name)?,
             Vec::new(),
         )?;
         if let count @ 1.. = prepared.plan.param_types.len() {
@@ -220,19 +215,20 @@ impl Session {
     }
 
     /// Runs a query or DML statement. If it is a transaction of its own, it is retried after a conflict.
-    async fn rows(&mut self, portal: &mut Portal, last: bool) -> SqlResult<RunningStatement> {
+    async fn run_rows_statement(&mut self, portal: &mut Portal, last: bool) -> SqlResult<RunningStatement> {
         let single = last && matches!(self.transaction.state, State::Idle);
         let (checkpoint, mut retries, mut pause) = (single.then(|| self.checkpoint()), 0, FIRST_PAUSE);
         loop {
-            let error = match self.attempt(portal, single, retries > 0).await {
+            let error = match self.attempt_rows_statement(portal, single, retries > 0).await {
                 Ok(running) => return Ok(running),
                 Err(error) => self.snapshot().redacted(error),
             };
             let is_stale = std::mem::take(&mut self.transaction.is_speculative) && may_come_from_stale_row(&error);
             let unknown = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
-            let again = self.may_retry(&error) || (unknown && self.gateway.plant().has(Planted::RetryUnknownCommit));
+            let may_retry = self.transaction.may_retry(&error)
+                || (unknown && self.gateway.plant().has(Planted::RetryUnknownCommit));
             match &checkpoint {
-                Some(checkpoint) if is_stale || (again && retries < MAX_RETRIES) => self.rewind(checkpoint),
+                Some(checkpoint) if is_stale || (may_retry && retries < MAX_RETRIES) => self.rewind(checkpoint),
                 _ => {
                     self.fail(single);
                     return Err(error);
@@ -253,33 +249,38 @@ impl Session {
         }
     }
 
-    /// Makes one attempt to run a query or DML statement. `again` is true for a retry after a conflict. A retry locks
-    /// the rows that it changes.
-    async fn attempt(&mut self, portal: &mut Portal, single: bool, again: bool) -> SqlResult<RunningStatement> {
+    /// Makes one attempt to run a query or DML statement. `is_retry` is true for a retry after a conflict. A retry
+    /// locks the rows that it changes.
+    async fn attempt_rows_statement(
+        &mut self,
+        portal: &mut Portal,
+        single: bool,
+        is_retry: bool,
+    ) -> SqlResult<RunningStatement> {
         self.transaction.is_speculative = false;
         self.open(false)?;
         if !self.catalog.holds() {
-            let held = self.catalog.held();
-            guarded(self, held).await?;
+            let lease = self.catalog.held();
+            guarded(self, lease).await?;
         }
-        let bound = self.come_in(portal, single).await?;
+        let bound = self.lock_and_plan(portal, single).await?;
         let plan = Arc::clone(&portal.plan);
-        if let Some(moment) = &plan.as_of {
-            Box::pin(self.look_back(moment, &plan)).await?;
+        if let Some(as_of_time) = &plan.as_of {
+            Box::pin(self.begin_past_statement(as_of_time, &plan)).await?;
         }
         if self.settings.typed.reads_nearest {
-            Box::pin(self.look_nearby(&plan, single)).await?;
+            Box::pin(self.begin_follower_read(&plan, single)).await?;
         }
         let started = match &plan.kind {
             PlanKind::Query(statement) => {
-                let started = self.start_portal(statement, portal, bound, (single, again));
+                let started = self.start_in_executor(statement, portal, bound, single, is_retry);
                 let returned = self.return_sequence_values();
                 started.and_then(|running| returned.map(|()| running))
             }
-            _ => self.start_key_plan(&plan, portal, (single, again)).await,
+            _ => self.start_key_plan(&plan, portal, single, is_retry).await,
         };
         let mut running = match started {
-            Err(error) if plan.may_be_wider(&error) => {
+            Err(error) if plan.needs_executor_after(&error) => {
                 thread::enter().await?;
                 self.start_without_key_plan(portal, error, single)?
             }
@@ -287,7 +288,7 @@ impl Session {
         };
         running.single = single;
         if single && !running.is_reading() && self.transaction.open().is_some() {
-            self.checked()?;
+            self.transaction.check_schema_current(&self.catalog)?;
             self.commit().await?;
         }
         Ok(running)
@@ -307,43 +308,50 @@ impl Session {
             return Err(SqlError::internal("a key plan was kept"));
         };
         let bound = self.bind_plan(statement, portal)?;
-        self.start_portal(statement, portal, bound, (single, true))
+        self.start_in_executor(statement, portal, bound, single, true)
     }
 
     async fn start_key_plan(
         &mut self,
         plan: &StatementPlan,
         portal: &mut Portal,
-        (single, again): (bool, bool),
+        single: bool,
+        is_retry: bool,
     ) -> SqlResult<RunningStatement> {
         self.admit_plan(plan)?;
-        let newest = single && plan.as_of.is_none() && !self.open(false)?.near;
+        let newest = single && plan.as_of.is_none() && !self.open(false)?.reads_nearest;
         if newest && let Some(running) = self.read_latest(plan, &portal.params).await? {
             return Ok(running);
         }
-        let is_blind = newest && !again && self.is_blind_write(plan)?;
+        let is_blind = newest && !is_retry && self.is_blind_write(plan)?;
         if is_blind || self.open(false)?.explicit {
             self.begin_without_snapshot()?;
         }
         let locking = match &plan.kind {
             // An UPDATE, DELETE or SELECT … FOR UPDATE by key always takes row locks. That costs no extra round trip,
             // because one request both reads and locks a row.
-            PlanKind::Key(key_plan) if key_plan.reads_for_write() => Some(self.locking(&portal.prepared.sql)?),
+            PlanKind::Key(key_plan) if key_plan.reads_for_write() => Some(self.row_locking(&portal.prepared.sql)?),
             // Locking the unique keys reports a duplicate before the violation of an exclusion constraint.
             PlanKind::Key(key_plan) if key_plan.writes() && key_plan.target().table.has_exclusion() => {
-                Some(self.locking(&portal.prepared.sql)?)
+                Some(self.row_locking(&portal.prepared.sql)?)
             }
-            _ if !single || again || plan.linked == ConstraintChecks::Keys => Some(self.locking(&portal.prepared.sql)?),
+            _ if !single || is_retry || plan.constraint_checks == ConstraintChecks::Keys => {
+                Some(self.row_locking(&portal.prepared.sql)?)
+            }
             _ => None,
         };
-        let links = if plan.linked == ConstraintChecks::No { None } else { Some(self.links(&portal.prepared.sql)?) };
-        self.run_plan(plan, &portal.params, (single, is_blind), (locking, links)).await
+        let links = if plan.constraint_checks == ConstraintChecks::No {
+            None
+        } else {
+            Some(self.constraint_state(&portal.prepared.sql)?)
+        };
+        self.run_key_plan(plan, &portal.params, single, is_blind, locking, links).await
     }
 
     /// Returns whether the statement is a write that needs no snapshot, because it reads only rows that it locks.
     fn is_blind_write(&mut self, plan: &StatementPlan) -> SqlResult<bool> {
         let is_by_key = matches!(&plan.kind, PlanKind::Key(key_plan) if key_plan.writes_without_snapshot());
-        Ok(is_by_key && plan.linked == ConstraintChecks::No && !self.open(false)?.isolation.keeps_snapshot())
+        Ok(is_by_key && plan.constraint_checks == ConstraintChecks::No && !self.open(false)?.isolation.keeps_snapshot())
     }
 
     /// Begins the transaction with a prefetched timestamp if one is available, which saves a round trip to PD.
@@ -356,14 +364,14 @@ impl Session {
             && !open.isolation.keeps_snapshot()
             && let Some(txn) = self.gateway.client().begin_with_spare_timestamp()
         {
-            self.begin_with(&txn)?;
+            self.adopt_txn(&txn)?;
         }
         Ok(())
     }
 
     /// Locks the statement's tables, waiting for conflicting locks, and chooses its plan. The plan determines which
     /// partitions are locked.
-    pub(crate) async fn come_in(&mut self, portal: &mut Portal, single: bool) -> SqlResult<BoundPlan> {
+    pub(crate) async fn lock_and_plan(&mut self, portal: &mut Portal, single: bool) -> SqlResult<BoundPlan> {
         // To get a safe snapshot, a DEFERRABLE transaction waits until concurrent writers end. Wait before taking table
         // locks, which could block those writers and cause a deadlock.
         if !portal.plan.tables.is_empty() && self.transaction.open().is_some_and(|open| open.needs_safe_snapshot()) {
@@ -371,19 +379,24 @@ impl Session {
         }
         let mut bound = BoundPlan::default();
         loop {
-            let (catalog, mut entered) = self.enter(portal)?;
+            let (catalog, mut entered) = self.revalidate_and_lock(portal)?;
             if entered == FenceOutcome::Yes
                 && let PlanKind::Query(statement) = portal.plan.kind.clone()
             {
                 thread::enter().await?;
                 bound = self.bind_plan(&statement, portal)?;
                 if let Some(plan) = bound.plan.as_ref().filter(|plan| !plan.locks.is_empty()) {
-                    entered = self.enter_fence(&plan.locks, &catalog, portal.plan.as_of.is_some() || self.is_past())?;
+                    entered = self.transaction.enter_fence(
+                        &plan.locks,
+                        &catalog,
+                        portal.plan.as_of.is_some() || self.transaction.is_past(),
+                        &self.catalog,
+                    )?;
                 }
             }
-            let wanted = match entered {
+            let (table, mode) = match entered {
                 FenceOutcome::Yes => {
-                    if self.isolation()?.keeps_snapshot() {
+                    if self.transaction.isolation(&self.settings)?.keeps_snapshot() {
                         self.transaction.snapshot_catalog.get_or_insert(catalog);
                     }
                     break;
@@ -397,8 +410,8 @@ impl Session {
             if !single {
                 Box::pin(self.snapshot_before_wait()).await?;
             }
-            let ask = self.ask(&portal.prepared.sql);
-            Box::pin(self.wait_for_table(wanted, &ask)).await?;
+            let lock_request = self.settings.lock_request(&portal.prepared.sql);
+            Box::pin(self.wait_for_table(table, mode, &lock_request)).await?;
             if single {
                 // Restart the transaction, so that its snapshot is taken after the wait for the table lock.
                 self.rollback();
@@ -415,7 +428,9 @@ impl Session {
     /// After PREPARE in a transaction block, takes the transaction's snapshot and locks the tables that the prepared
     /// statement names. If that fails, the prepared statement is removed.
     async fn lock_prepared(&mut self, name: &str) -> SqlResult<()> {
-        let Some(prepared) = self.statements.get(name).filter(|_| self.in_block()).cloned() else { return Ok(()) };
+        let Some(prepared) = self.statements.get(name).filter(|_| self.transaction.in_block()).cloned() else {
+            return Ok(());
+        };
         self.lock_named_tables(&prepared).await.inspect_err(|_| _ = self.statements.remove(name))
     }
 
@@ -428,7 +443,7 @@ impl Session {
         if self.snapshot_before_wait().await?.is_some() {
             self.transaction.snapshot_catalog = Some(Arc::clone(&catalog));
         }
-        while !self.try_enter(&tables, &catalog, &prepared.sql).await? {
+        while !self.try_lock_tables(&tables, &catalog, &prepared.sql).await? {
             catalog = self.snapshot();
         }
         Ok(())
@@ -436,7 +451,7 @@ impl Session {
 
     /// Revalidates the portal's plan against the current catalog, and tries to lock its tables. Returns that catalog
     /// and the outcome.
-    fn enter(&mut self, portal: &mut Portal) -> SqlResult<(Arc<CatalogSnapshot>, FenceOutcome)> {
+    fn revalidate_and_lock(&mut self, portal: &mut Portal) -> SqlResult<(Arc<CatalogSnapshot>, FenceOutcome)> {
         let catalog = self.snapshot();
         self.revalidate(portal, &catalog)?;
         self.fit_key_plan_to_snapshot(portal, &catalog)?;
@@ -444,46 +459,30 @@ impl Session {
         if let PlanKind::Key(plan) = &portal.plan.kind {
             plan.target().table.check_populated()?;
         }
-        let past = portal.plan.as_of.is_some() || self.is_past();
-        self.enter_fence(portal.plan.locks(), &catalog, past).map(|entered| (catalog, entered))
+        let past = portal.plan.as_of.is_some() || self.transaction.is_past();
+        self.transaction
+            .enter_fence(portal.plan.locks(), &catalog, past, &self.catalog)
+            .map(|entered| (catalog, entered))
     }
 
     /// Tries to take the table locks of a query or DML statement. Returns `false` if it had to wait or if `catalog` is
     /// out of date. The caller must then resolve the tables again and retry.
-    pub async fn try_enter(&mut self, tables: &[(u32, Mode)], catalog: &CatalogSnapshot, sql: &str) -> SqlResult<bool> {
-        match self.enter_fence(tables, catalog, self.is_past())? {
+    pub async fn try_lock_tables(
+        &mut self,
+        tables: &[(u32, Mode)],
+        catalog: &CatalogSnapshot,
+        sql: &str,
+    ) -> SqlResult<bool> {
+        match self.transaction.enter_fence(tables, catalog, self.transaction.is_past(), &self.catalog)? {
             FenceOutcome::Yes => return Ok(true),
             FenceOutcome::Blocked(table, mode) => {
-                let ask = self.ask(sql);
-                Box::pin(self.wait_for_table((table, mode), &ask)).await?;
+                let lock_request = self.settings.lock_request(sql);
+                Box::pin(self.wait_for_table(table, mode, &lock_request)).await?;
             }
             FenceOutcome::Stale => {}
         }
         self.rebase();
         Ok(false)
-    }
-
-    /// Tries to take the table locks of a query or DML statement without waiting. `snapshot` is the catalog that the
-    /// statement was planned against.
-    pub(crate) fn enter_fence(
-        &self,
-        tables: &[(u32, Mode)],
-        snapshot: &CatalogSnapshot,
-        past: bool,
-    ) -> SqlResult<FenceOutcome> {
-        let planned = match &self.transaction.state {
-            State::Open(open) => open.pending.as_ref().map_or(snapshot.version, |pending| pending.base_version),
-            _ => snapshot.version,
-        };
-        let entered = self.transaction.fence.enter(tables, past, planned, || self.catalog.current_version());
-        self.transaction.fence.check().map(|()| entered)
-    }
-
-    /// Checks that the rows read so far are safe to send to the client: their tables' definitions have not changed, and
-    /// this gateway's lease on the catalog has not expired.
-    pub(crate) fn checked(&self) -> SqlResult<()> {
-        self.transaction.fence.check()?;
-        self.catalog.check()
     }
 
     /// Runs an autocommit SELECT of one row by primary key. It reads the row's newest version, and so needs no
@@ -495,13 +494,13 @@ impl Session {
             return Ok(None);
         }
         let now_us = self.open(false)?.now_us;
-        let shape = self.shape(plan);
+        let shape = self.settings.row_shape(plan);
         let env = syntax::scalar::Env { row: &[], params, now_us, settings: &shape.settings };
         let Some(keys) = keyrun::single_key(read, &env)? else { return Ok(None) };
         let mut rows = keyrun::Rows::default();
         for key in &keys {
             let client = self.gateway.client();
-            if self.isolation()? == Isolation::Serializable {
+            if self.transaction.isolation(&self.settings)? == Isolation::Serializable {
                 client.track_latest_read(key);
             }
             let value = guarded(self, std::pin::pin!(async { Ok(client.get_latest(key).await?) })).await?;
@@ -509,28 +508,25 @@ impl Session {
                 keyrun::project(read, [(key, &value)], &env, &mut rows)?;
             }
         }
-        self.checked()?;
+        self.transaction.check_schema_current(&self.catalog)?;
         self.gateway.counters().add(Counter::Scans, key_plan.scanned(), 1);
-        self.end(true);
+        self.reset_after_transaction(true);
         self.transaction.tables.end(None);
-        Ok(Some(few(shape, rows, Tag::Select)))
+        Ok(Some(completed_with_rows(shape, rows, Tag::Select)))
     }
 
-    pub(crate) fn shape(&self, plan: &StatementPlan) -> Arc<RowShape> {
-        let types = plan.fields.iter().flat_map(|fields| fields.iter()).map(|field| field.column_type).collect();
-        Arc::new(RowShape { types, settings: self.settings.format.clone() })
-    }
-
-    pub(crate) fn run_plan<'a>(
+    pub(crate) fn run_key_plan<'a>(
         &'a mut self,
         statement: &'a StatementPlan,
         params: &'a [Datum],
-        (single, may_speculate): (bool, bool),
-        (locking, links): (Option<RowLocking>, Option<table::constraint::ConstraintState>),
+        single: bool,
+        may_speculate: bool,
+        locking: Option<RowLocking>,
+        links: Option<table::constraint::ConstraintState>,
     ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             let (mut reader, filling) = self.reader().await?;
-            self.usable(&statement.tables, &mut reader).await?;
+            self.make_readable(&statement.tables, &mut reader).await?;
             let now_us = self.open(false)?.now_us;
             let settings = self.settings_at(now_us);
             let (gateway, backend) = (Arc::clone(&self.gateway), Arc::clone(&self.backend));
@@ -547,19 +543,19 @@ impl Session {
                 sequences: &backend.sequences,
                 plant: gateway.plant(),
             };
-            let shape = self.shape(statement);
+            let shape = self.settings.row_shape(statement);
             let running = match &statement.kind {
                 PlanKind::Key(key_plan) if key_plan.writes() => {
                     let rows = guarded(self, std::pin::pin!(keyrun::write(key_plan, &work))).await;
                     self.transaction.is_speculative = may_speculate && work.reader.main().is_speculative();
                     let rows = rows?;
                     let tag = Tag::Fixed(key_tag(key_plan, rows.count));
-                    few(shape, rows, tag)
+                    completed_with_rows(shape, rows, tag)
                 }
                 PlanKind::Key(key_plan) => match guarded(self, std::pin::pin!(keyrun::read(key_plan, &work))).await? {
-                    keyrun::Read::Rows(rows) => few(shape, rows, Tag::Select),
-                    keyrun::Read::Range(range) => stream(shape, Source::Range(range)),
-                    keyrun::Read::Index(index) => stream(shape, Source::Index(index)),
+                    keyrun::Read::Rows(rows) => completed_with_rows(shape, rows, Tag::Select),
+                    keyrun::Read::Range(range) => streaming_from(shape, Source::Range(range)),
+                    keyrun::Read::Index(index) => streaming_from(shape, Source::Index(index)),
                 },
                 _ => return Err(SqlError::internal("a command was run as a statement on rows")),
             };
@@ -571,7 +567,11 @@ impl Session {
 
     /// Returns a portal's next protocol response; `None` if this Execute has no more. `left` is the remaining row
     /// limit.
-    pub(crate) async fn advance(&mut self, portal: &mut Portal, left: &mut Option<u64>) -> SqlResult<Option<Step>> {
+    pub(crate) async fn advance_portal(
+        &mut self,
+        portal: &mut Portal,
+        left: &mut Option<u64>,
+    ) -> SqlResult<Option<Step>> {
         loop {
             let running = match &mut portal.progress {
                 Progress::Running(running) => running,
@@ -604,9 +604,9 @@ impl Session {
             }
             let single = running.single;
             if running.is_drained || matches!(running.source, Source::Nothing) {
-                return self.finish(portal).await.map(Some);
+                return self.finish_portal(portal).await.map(Some);
             }
-            match self.fetch(portal, *left).await {
+            match self.fetch_from_source(portal, *left).await {
                 Ok(Some(step)) => return Ok(Some(step)),
                 Ok(None) => {}
                 Err(error) => {
@@ -619,7 +619,11 @@ impl Session {
     }
 
     /// Fetches more rows from a running portal's source into `ready`. A query computes at most `most` rows.
-    fn fetch<'a>(&'a mut self, portal: &'a mut Portal, most: Option<u64>) -> BoxFuture<'a, SqlResult<Option<Step>>> {
+    fn fetch_from_source<'a>(
+        &'a mut self,
+        portal: &'a mut Portal,
+        most: Option<u64>,
+    ) -> BoxFuture<'a, SqlResult<Option<Step>>> {
         Box::pin(async move {
             let Progress::Running(running) = &mut portal.progress else { return Ok(None) };
             if running.sent >= LONG_SCAN_ROWS && matches!(running.source, Source::Range(_) | Source::Index(_)) {
@@ -639,7 +643,7 @@ impl Session {
                 Source::CopyIn => return Err(SqlError::internal("COPY's rows have not ended")),
                 Source::Range(range) => {
                     let rows = guarded(self, range.next()).await?;
-                    self.checked()?;
+                    self.transaction.check_schema_current(&self.catalog)?;
                     let shape = Arc::clone(&running.shape);
                     running.take(rows.map(|page| match page {
                         keyrun::RangePage::Stored(rows) => RowBatch::from_stored(shape, rows),
@@ -648,12 +652,12 @@ impl Session {
                 }
                 Source::Index(index) => {
                     let rows = guarded(self, index.next()).await?;
-                    self.checked()?;
+                    self.transaction.check_schema_current(&self.catalog)?;
                     let shape = Arc::clone(&running.shape);
                     running.take(rows.map(|rows| RowBatch::from_datums(shape, rows.count, rows.datums)));
                 }
                 Source::CopyOut(copy) => {
-                    let step = self.next_copied(copy).await?;
+                    let step = copy.next_step(self).await?;
                     if step.is_none() {
                         running.tag = Tag::Fixed(format!("COPY {}", copy.count()));
                         running.source = Source::Nothing;
@@ -666,7 +670,7 @@ impl Session {
     }
 
     /// Completes a statement that has returned all its rows, and returns its final protocol response.
-    async fn finish(&mut self, portal: &mut Portal) -> SqlResult<Step> {
+    async fn finish_portal(&mut self, portal: &mut Portal) -> SqlResult<Step> {
         let Progress::Running(running) = &mut portal.progress else {
             return Err(SqlError::internal("a portal ended twice"));
         };
@@ -703,7 +707,7 @@ fn may_come_from_stale_row(error: &SqlError) -> bool {
     !["08", "40003", "53", "57"].iter().any(|class| error.sqlstate.0.starts_with(class))
 }
 
-pub(crate) fn few(shape: Arc<RowShape>, rows: keyrun::Rows, tag: Tag) -> RunningStatement {
+pub(crate) fn completed_with_rows(shape: Arc<RowShape>, rows: keyrun::Rows, tag: Tag) -> RunningStatement {
     let mut running = RunningStatement::new(Arc::clone(&shape), tag);
     let count = match (shape.types.len(), &running.tag) {
         // A SELECT without columns still returns its rows.
@@ -717,7 +721,7 @@ pub(crate) fn few(shape: Arc<RowShape>, rows: keyrun::Rows, tag: Tag) -> Running
     running
 }
 
-fn stream(shape: Arc<RowShape>, source: Source) -> RunningStatement {
+fn streaming_from(shape: Arc<RowShape>, source: Source) -> RunningStatement {
     RunningStatement { source, ..RunningStatement::new(shape, Tag::Select) }
 }
 

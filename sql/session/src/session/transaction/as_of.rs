@@ -15,12 +15,12 @@ use catalog::{
     store,
     table_locks::Mode,
 };
+use pg::control::ControlStatement;
 use proto::Timestamp;
-use sqlparser::ast::Statement;
 use syntax::{AsOfTime, NEARBY};
 use table::write::Isolation;
 
-use super::State;
+use super::{State, Transaction};
 use crate::{
     plan::StatementPlan,
     session::{Session, protocol::portal::RunningStatement, query::run::guarded},
@@ -30,10 +30,38 @@ use crate::{
 /// timestamp, and so adds to the read's staleness.
 const RECENT: Duration = Duration::from_secs(1);
 
+impl Transaction {
+    fn past_catalog(&self) -> Option<&Arc<CatalogSnapshot>> {
+        match &self.state {
+            State::Open(open) => open.past_catalog.as_ref(),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the open transaction reads AS OF SYSTEM TIME.
+    pub(crate) fn is_past(&self) -> bool {
+        self.past_catalog().is_some()
+    }
+
+    /// Fails with 55000 if one of the tables was created or changed after the time of AS OF SYSTEM TIME.
+    pub(crate) fn check_unchanged_since_past(&self, tables: &[(u32, Mode)], now: &CatalogSnapshot) -> SqlResult<()> {
+        let Some(past) = self.past_catalog() else { return Ok(()) };
+        for table in tables.iter().filter_map(|(id, _)| now.by_id(*id)) {
+            if past.by_id(table.id).is_none_or(|then| then.version != table.version) {
+                let message =
+                    format!("table \"{}\" was made or changed after the time of AS OF SYSTEM TIME", table.name);
+                return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                    .with_detail("Old rows are read only if the table has had the same form since."));
+            }
+        }
+        Ok(())
+    }
+}
+
 impl Session {
     /// Begins the transaction at a stale snapshot that the nearest replicas can serve, if the statement allows that.
     /// `single` means that the statement is the whole transaction.
-    pub(crate) async fn look_nearby(&mut self, plan: &StatementPlan, single: bool) -> SqlResult<()> {
+    pub(crate) async fn begin_follower_read(&mut self, plan: &StatementPlan, single: bool) -> SqlResult<()> {
         if plan.writes || plan.volatile || plan.tables.is_empty() || plan.as_of.is_some() {
             return Ok(());
         }
@@ -49,23 +77,23 @@ impl Session {
             return Ok(());
         }
         let open = self.open(false)?;
-        (open.txn, open.near) = (Some(client.begin_near(at)), true);
+        (open.txn, open.reads_nearest) = (Some(client.begin_near(at)), true);
         (open.read_only, open.isolation) = (true, Isolation::RepeatableRead);
         Ok(())
     }
 
     /// Runs a BEGIN or SET TRANSACTION with AS OF SYSTEM TIME, after which the transaction reads the data of that time.
-    pub(crate) async fn command_as_of(
+    pub(crate) async fn run_control_as_of(
         &mut self,
-        statement: &Arc<Statement>,
+        statement: &ControlStatement,
         single: bool,
-        moment: &AsOfTime,
+        as_of_time: &AsOfTime,
     ) -> SqlResult<RunningStatement> {
         let begins = matches!(self.transaction.state, State::Idle);
-        let running = self.command(statement, single).await?;
+        let running = self.run_control(statement, single).await?;
         // Outside of a transaction block, SET TRANSACTION only raises a warning.
-        if self.in_block() {
-            let done = self.enter_past(moment, None).await;
+        if self.transaction.in_block() {
+            let done = self.begin_at_past_time(as_of_time, None).await;
             if done.is_err() && begins {
                 self.rollback();
             }
@@ -76,17 +104,17 @@ impl Session {
 
     /// Begins the read-only transaction of a statement with its own AS OF SYSTEM TIME clause. Fails with 0A000 in a
     /// transaction block.
-    pub(crate) async fn look_back(&mut self, moment: &AsOfTime, plan: &StatementPlan) -> SqlResult<()> {
-        if self.in_block() {
+    pub(crate) async fn begin_past_statement(&mut self, as_of_time: &AsOfTime, plan: &StatementPlan) -> SqlResult<()> {
+        if self.transaction.in_block() {
             let message = "AS OF SYSTEM TIME of a statement in a transaction block";
             return Err(SqlError::unsupported(message).with_hint("Say it with BEGIN, for the whole transaction."));
         }
-        self.enter_past(moment, Some(&plan.tables)).await
+        self.begin_at_past_time(as_of_time, Some(&plan.tables)).await
     }
 
-    /// Begins a read-only transaction at `moment`. `tables` are the tables that it will read, if known. If none of
-    /// their definitions has changed since `moment`, the catalog of that time need not be loaded.
-    async fn enter_past(&mut self, moment: &AsOfTime, tables: Option<&[(u32, Mode)]>) -> SqlResult<()> {
+    /// Begins a read-only transaction at `as_of_time`. `tables` are the tables that it will read, if known. If none of
+    /// their definitions has changed since `as_of_time`, the catalog of that time need not be loaded.
+    async fn begin_at_past_time(&mut self, as_of_time: &AsOfTime, tables: Option<&[(u32, Mode)]>) -> SqlResult<()> {
         let settings = self.settings.format.clone();
         let client = self.gateway.client().clone();
         let open = self.open(false)?;
@@ -96,7 +124,7 @@ impl Session {
         }
         let (catalog, database) = (self.snapshot(), self.backend.database.id);
         let entering = async {
-            let at = moment.resolve(client.timestamp().await?, &settings)?;
+            let at = as_of_time.resolve(client.timestamp().await?, &settings)?;
             let txn = client.begin_near(at);
             let is_known = tables.is_some_and(|tables| catalog.same_since(tables, at));
             let past = if is_known { None } else { Some(store::load_past(&txn).await?.of_database(database)) };
@@ -110,34 +138,8 @@ impl Session {
         };
         let (txn, past) = guarded(self, entering).await?;
         let open = self.open(false)?;
-        (open.txn, open.near, open.past) = (Some(txn), true, past);
+        (open.txn, open.reads_nearest, open.past_catalog) = (Some(txn), true, past);
         (open.read_only, open.isolation) = (true, Isolation::RepeatableRead);
-        Ok(())
-    }
-
-    fn past(&self) -> Option<&Arc<CatalogSnapshot>> {
-        match &self.transaction.state {
-            State::Open(open) => open.past.as_ref(),
-            _ => None,
-        }
-    }
-
-    /// Returns whether the open transaction reads AS OF SYSTEM TIME.
-    pub(crate) fn is_past(&self) -> bool {
-        self.past().is_some()
-    }
-
-    /// Fails with 55000 if one of the tables was created or changed after the time of AS OF SYSTEM TIME.
-    pub(crate) fn unchanged_since(&self, tables: &[(u32, Mode)], now: &CatalogSnapshot) -> SqlResult<()> {
-        let Some(past) = self.past() else { return Ok(()) };
-        for table in tables.iter().filter_map(|(id, _)| now.by_id(*id)) {
-            if past.by_id(table.id).is_none_or(|then| then.version != table.version) {
-                let message =
-                    format!("table \"{}\" was made or changed after the time of AS OF SYSTEM TIME", table.name);
-                return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                    .with_detail("Old rows are read only if the table has had the same form since."));
-            }
-        }
         Ok(())
     }
 }

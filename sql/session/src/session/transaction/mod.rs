@@ -3,26 +3,29 @@
 mod access_mode;
 mod as_of;
 mod constraints;
+mod control;
 mod old_snapshot;
 mod recording;
 pub(super) mod retry;
 mod savepoint;
 pub(super) mod serializable;
-mod snapshots;
-mod table_locks;
+pub(super) mod snapshots;
+pub(super) mod table_locks;
 mod tables_in_use;
 mod triggers;
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
 use catalog::{
-    CatalogSnapshot, SchemaFence,
+    CatalogSnapshot, LeasedCatalog, SchemaFence,
     error::{Severity, SqlError, SqlResult, SqlState},
     garbage,
     journal::Version,
     oids,
     planted::Planted,
-    store, user_types,
+    store,
+    table_locks::SessionId,
+    user_types,
 };
 use ddl::{PendingDdl, savepoint::DdlSavepoint};
 use executor::plan_cache::CachedQuery;
@@ -30,10 +33,11 @@ use futures::{
     FutureExt,
     future::{BoxFuture, select},
 };
-use gateway::{notify, sequence::LockOwner, table_locks::TableLocks};
+use gateway::{Gateway, backend::Backend, notify, sequence::LockOwner, table_locks::TableLocks};
 use kv::{CommitOptions, CommitTsFloor, DetachedRows, LockRelease, Txn};
 use parking_lot::Mutex;
 use proto::Timestamp;
+use syntax::split;
 use table::{
     constraint::{DeferredEvents, DeferredSavepoint},
     counters::Counter,
@@ -45,33 +49,36 @@ use table::{
     },
 };
 
-use super::{Session, TransactionStatus, settings::Values};
+use super::{
+    Session, TransactionStatus,
+    functions::cumulative_statistics::CumulativeStatistics,
+    protocol::outbox::Outbox,
+    settings::{Settings, Values},
+};
+use crate::session::functions::xid;
 
 /// How long to wait for an aborted transaction's locks to be released before sending its error to the client. The wait
 /// is limited because a store may be unreachable.
-const RELEASE_PATIENCE: Duration = Duration::from_secs(1);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// An open transaction.
 pub struct OpenTransaction {
     /// Whether the transaction began with BEGIN. Otherwise it ends with its statement, or at Sync.
     pub explicit: bool,
     /// The KV transaction, begun by the first statement that reads, writes or locks.
     pub txn: Option<Txn>,
     /// Whether `txn` was begun only to take locks, and nothing has been read at its snapshot yet.
-    pub unread: bool,
+    pub is_only_for_locks: bool,
     /// The value of `now()`, in microseconds since 1970 UTC.
     pub now_us: i64,
     /// The transaction's uncommitted schema changes.
     pub pending: Option<Arc<PendingDdl>>,
-    /// Whether the transaction is READ ONLY.
     pub read_only: bool,
     /// Whether the transaction is DEFERRABLE: if also serializable and read-only, it waits for a safe snapshot.
     pub deferrable: bool,
     /// For AS OF SYSTEM TIME: the catalog as of that time, unless the current catalog was known to be equivalent.
-    pub past: Option<Arc<CatalogSnapshot>>,
+    pub past_catalog: Option<Arc<CatalogSnapshot>>,
     /// Whether the transaction reads a past snapshot from the nearest replicas.
-    pub near: bool,
-    /// The isolation level.
+    pub reads_nearest: bool,
     pub isolation: Isolation,
     /// The savepoints, oldest first. Of several with the same name, the latest is used.
     pub savepoints: Vec<Savepoint>,
@@ -89,7 +96,22 @@ impl OpenTransaction {
     /// Returns the transaction's snapshot timestamp under REPEATABLE READ or SERIALIZABLE. `None` under READ COMMITTED,
     /// or if the snapshot is not taken yet.
     pub(super) fn fixed_snapshot(&self) -> Option<Timestamp> {
-        self.txn.as_ref().filter(|_| self.isolation.keeps_snapshot() && !self.unread)?.read_ts_taken()
+        self.txn.as_ref().filter(|_| self.isolation.keeps_snapshot() && !self.is_only_for_locks)?.read_ts_taken()
+    }
+
+    /// Fails with 25001 for a change of the isolation level after the first query.
+    pub(crate) fn set_isolation(&mut self, isolation: Isolation) -> SqlResult<()> {
+        if self.txn.is_some() && self.isolation != isolation {
+            if !self.is_only_for_locks {
+                let message = "SET TRANSACTION ISOLATION LEVEL must be called before any query";
+                return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+            }
+            if [self.isolation, isolation].contains(&Isolation::Serializable) {
+                return Err(SqlError::unsupported("changing to or from SERIALIZABLE after LOCK TABLE"));
+            }
+        }
+        self.isolation = isolation;
+        Ok(())
     }
 }
 
@@ -125,7 +147,7 @@ pub struct Savepoint {
     /// The schema changes at the savepoint.
     pub schema: DdlSavepoint,
     /// The position in the queued NOTIFY and LISTEN actions at the savepoint. ROLLBACK TO discards the later ones.
-    pub said: gateway::notification::NotificationSavepoint,
+    pub notifications: gateway::notification::NotificationSavepoint,
     /// The settings at the savepoint.
     pub settings: (Values, Option<ChangedSettings>),
     /// The position in the queue of deferred constraint checks at the savepoint. ROLLBACK TO discards the later ones.
@@ -138,10 +160,10 @@ pub(super) enum State {
     Idle,
     Open(Box<OpenTransaction>),
     /// A statement has failed, and the client must send ROLLBACK (or Sync, in an implicit transaction). If there are
-    /// savepoints, `kept` holds the transaction for ROLLBACK TO. Otherwise it is already rolled back.
+    /// savepoints, `resumable` holds the transaction for ROLLBACK TO. Otherwise it is already rolled back.
     Failed {
         explicit: bool,
-        kept: Option<Box<OpenTransaction>>,
+        resumable: Option<Box<OpenTransaction>>,
         modes: Modes,
     },
 }
@@ -205,7 +227,7 @@ pub(super) struct RoutineState {
 }
 
 /// Returns error 25P02 for a statement in a failed transaction.
-pub(super) fn failed() -> SqlError {
+pub(super) fn in_failed_transaction() -> SqlError {
     SqlError::new(
         SqlState::IN_FAILED_SQL_TRANSACTION,
         "current transaction is aborted, commands ignored until end of transaction block",
@@ -213,6 +235,31 @@ pub(super) fn failed() -> SqlError {
 }
 
 impl Transaction {
+    /// Creates the idle state of a new session.
+    pub(super) fn new(gateway: &Gateway, catalog: &Arc<LeasedCatalog>, backend: &Arc<Backend>) -> Self {
+        let session_id = SessionId { gateway: gateway.id(), pid: backend.pid };
+        let tables = TableLocks::new(gateway.config().clone(), Arc::clone(catalog), session_id);
+        let database = oids::database(backend.database.id);
+        let counters = table::counters::SessionCounters::new(Arc::clone(gateway.counters()), database);
+        Transaction {
+            state: State::Idle,
+            fence: catalog.fence(backend.pid),
+            tables,
+            message_us: None,
+            routines: Default::default(),
+            active_queries: Vec::new(),
+            fills: Default::default(),
+            has_lasting_effect: false,
+            is_speculative: false,
+            nextval_calls: 0,
+            snapshot_catalog: None,
+            old_snapshots: Default::default(),
+            round_trips: None,
+            cumulative: CumulativeStatistics::new(counters, gateway.spill_space(backend)),
+            lock_release: None,
+        }
+    }
+
     pub(super) fn status(&self) -> TransactionStatus {
         match &self.state {
             State::Open(open) if open.explicit => TransactionStatus::InTransaction,
@@ -238,23 +285,103 @@ impl Transaction {
     }
     pub(super) fn savepoint_count(&self) -> usize {
         match &self.state {
-            State::Open(open) | State::Failed { kept: Some(open), .. } => open.savepoints.len(),
+            State::Open(open) | State::Failed { resumable: Some(open), .. } => open.savepoints.len(),
             _ => 0,
         }
     }
     /// Fails with 25P02 if the transaction has failed.
     pub(super) fn check(&self) -> SqlResult<()> {
         match self.state {
-            State::Failed { .. } => Err(failed()),
+            State::Failed { .. } => Err(in_failed_transaction()),
             _ => Ok(()),
         }
+    }
+
+    /// Returns whether the session is in an explicit transaction block.
+    pub(crate) fn in_block(&self) -> bool {
+        match &self.state {
+            State::Idle => false,
+            State::Open(open) => open.explicit,
+            State::Failed { explicit, .. } => *explicit,
+        }
+    }
+
+    /// Returns whether a function, a procedure or DO has issued the current statement.
+    pub(crate) fn is_in_function(&self) -> bool {
+        !self.active_queries.is_empty()
+    }
+
+    /// Returns the catalog as of the transaction's snapshot, if that is an older version than `catalog`.
+    pub(crate) fn older_catalog(&self, catalog: &CatalogSnapshot) -> Option<&CatalogSnapshot> {
+        self.snapshot_catalog.as_deref().filter(|older| older.version < catalog.version)
+    }
+
+    /// Saves the settings before the transaction first changes one, so that ROLLBACK, or the end of a SET LOCAL, can
+    /// restore them.
+    pub(super) fn before_setting(&mut self, settings: &Settings) {
+        if let State::Open(open) = &mut self.state
+            && open.settings.is_none()
+        {
+            let values = settings.values();
+            open.settings = Some(ChangedSettings { rolled_back: values.clone(), committed: values });
+        }
+    }
+
+    /// Records a non-LOCAL change of a setting, so that it survives the commit.
+    pub(super) fn after_setting(&mut self, name: &str, settings: &Settings) {
+        if let State::Open(open) = &mut self.state
+            && let Some(changed) = &mut open.settings
+        {
+            changed.committed.copy_setting(name, settings);
+        }
+    }
+
+    /// Returns the isolation level of the open transaction, or else of the next one.
+    pub(crate) fn isolation(&self, settings: &Settings) -> SqlResult<Isolation> {
+        match &self.state {
+            State::Open(open) => Ok(open.isolation),
+            _ => Ok(settings.typed.default_isolation),
+        }
+    }
+
+    /// Completes when the row, advisory and table locks of an aborted transaction or subtransaction are free.
+    pub(super) async fn locks_released(&mut self, backend: &Backend) {
+        if let Some(release) = self.lock_release.take() {
+            release.await;
+        }
+        backend.advisory.freed().await;
+        self.tables.left().await;
+    }
+
+    /// Releases the locks taken since the last savepoint. Called on an error, which aborts the innermost subtransaction
+    /// even before the client sends ROLLBACK TO.
+    fn unlock_since_savepoint(&mut self, open: &mut OpenTransaction, gateway: &Gateway, backend: &Backend) {
+        let (Some(txn), Some(savepoint)) = (open.txn.clone(), open.savepoints.last_mut()) else { return };
+        let (rows, (used, locked)) = (savepoint.rows, savepoint.tables);
+        let unlocking = async move { txn.restore_locks(rows).await }.boxed().shared();
+        savepoint.unlocking = Some(unlocking.clone());
+        self.lock_release = Some(unlocking.clone());
+        gateway.config().spawn.spawn(unlocking.boxed());
+        backend.advisory.end_since(savepoint.advisory);
+        self.fence.end_since(used);
+        self.tables.end_since(locked);
+    }
+
+    /// Fails with 25001 in a transaction block and in a function. `command` names the statement for the message.
+    pub(crate) fn check_top_level(&self, command: &str, backend: &Backend) -> SqlResult<()> {
+        let place = match (self.in_block() || in_implicit_block(backend), self.is_in_function()) {
+            (true, _) => "run inside a transaction block",
+            (false, true) => "be executed from a function",
+            (false, false) => return Ok(()),
+        };
+        Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, format!("{command} cannot {place}")))
     }
 }
 
 impl Session {
     /// The catalog as this session's statements see it.
     pub fn snapshot(&self) -> Arc<CatalogSnapshot> {
-        self.seen(match &self.transaction.state {
+        self.catalog_view(match &self.transaction.state {
             State::Open(open) => match &open.pending {
                 Some(pending) => Arc::clone(&pending.catalog),
                 None => self.catalog.of(self.backend.database.id),
@@ -276,20 +403,20 @@ impl Session {
     }
 
     /// Opens a transaction if none is open. Fails with 25P02 in a failed one.
-    pub fn open(&mut self, explicit: bool) -> SqlResult<&mut OpenTransaction> {
+    pub(crate) fn open(&mut self, explicit: bool) -> SqlResult<&mut OpenTransaction> {
         self.transaction.check()?;
         if matches!(self.transaction.state, State::Idle) {
             let isolation = self.settings.typed.default_isolation;
             let open = OpenTransaction {
                 explicit,
                 txn: None,
-                unread: false,
+                is_only_for_locks: false,
                 now_us: self.transaction.message_us.take().unwrap_or_else(|| self.gateway.now_us()) as i64,
                 pending: None,
                 read_only: self.settings.typed.default_read_only,
                 deferrable: self.settings.typed.default_deferrable,
-                past: None,
-                near: false,
+                past_catalog: None,
+                reads_nearest: false,
                 isolation,
                 savepoints: Vec::new(),
                 large_objects: Default::default(),
@@ -299,7 +426,7 @@ impl Session {
             };
             self.transaction.state = State::Open(Box::new(open));
         }
-        self.transaction.open().ok_or_else(failed)
+        self.transaction.open().ok_or_else(in_failed_transaction)
     }
 
     /// Returns the KV transaction at the current statement's snapshot, beginning it if necessary.
@@ -307,20 +434,20 @@ impl Session {
         if self.open(false)?.needs_safe_snapshot() {
             return self.take_safe_snapshot().boxed().await;
         }
-        let known = self.open(false)?.txn.is_some();
-        let begun = self.begun().await?;
-        self.update_recorder(&begun);
+        let has_begun = self.open(false)?.txn.is_some();
+        let txn = self.locking_txn().await?;
+        self.transaction.update_recorder(&txn, &self.catalog, &self.backend);
         let open = self.open(false)?;
-        let unread = std::mem::take(&mut open.unread);
+        let was_only_for_locks = std::mem::take(&mut open.is_only_for_locks);
         Ok(match open.isolation {
-            _ if !known => begun,
-            Isolation::ReadUncommitted | Isolation::ReadCommitted => begun.at_fresh_snapshot(),
+            _ if !has_begun => txn,
+            Isolation::ReadUncommitted | Isolation::ReadCommitted => txn.at_fresh_snapshot(),
             // The transaction has only taken locks so far. Take its snapshot now, so that it sees the commits of the
             // transactions that it waited for.
-            Isolation::RepeatableRead | Isolation::Serializable if unread => {
-                open.txn.insert(begun.with_late_snapshot().await?).clone()
+            Isolation::RepeatableRead | Isolation::Serializable if was_only_for_locks => {
+                open.txn.insert(txn.with_late_snapshot().await?).clone()
             }
-            Isolation::RepeatableRead | Isolation::Serializable => begun,
+            Isolation::RepeatableRead | Isolation::Serializable => txn,
         })
     }
 
@@ -336,7 +463,7 @@ impl Session {
 
     /// Returns the KV transaction for taking locks, beginning it if necessary. Its snapshot is only fixed by the first
     /// read.
-    pub(super) async fn begun(&mut self) -> SqlResult<Txn> {
+    pub(super) async fn locking_txn(&mut self) -> SqlResult<Txn> {
         let client = self.gateway.client().clone();
         let open = self.open(false)?;
         if let Some(txn) = &open.txn {
@@ -346,14 +473,14 @@ impl Session {
             Isolation::ReadUncommitted | Isolation::ReadCommitted | Isolation::RepeatableRead => client.begin().await?,
             Isolation::Serializable => client.begin_serializable().await?,
         };
-        self.begin_with(&txn)?;
+        self.adopt_txn(&txn)?;
         Ok(txn)
     }
 
     /// Makes the newly begun `txn` the KV transaction of the session's open SQL transaction.
-    pub(super) fn begin_with(&mut self, txn: &Txn) -> SqlResult<&mut OpenTransaction> {
+    pub(super) fn adopt_txn(&mut self, txn: &Txn) -> SqlResult<&mut OpenTransaction> {
         let open = self.open(false)?;
-        (open.txn, open.unread) = (Some(txn.clone()), true);
+        (open.txn, open.is_only_for_locks) = (Some(txn.clone()), true);
         self.transaction.fence.begins(txn.start_ts().0);
         let open = self.open(false)?;
         let (isolation, started_us) = (open.isolation, open.now_us.unsigned_abs());
@@ -369,7 +496,7 @@ impl Session {
     /// also returns a separate KV transaction in which the statement writes to those tables.
     pub async fn reader(&mut self) -> SqlResult<(Reader, Option<Txn>)> {
         let mut reader = Reader::new(self.txn().await?, Arc::clone(&self.transaction.cumulative.counters));
-        self.add_old_snapshots(&mut reader);
+        self.transaction.add_old_snapshots(&mut reader);
         if let Some(trips) = &self.transaction.round_trips {
             reader = reader.counting(trips);
         }
@@ -400,12 +527,12 @@ impl Session {
         let options = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None };
         match Box::pin(filling.commit(options)).await {
             Ok(_) => Ok(()),
-            Err(error) => Err(self.explain(error)),
+            Err(error) => Err(self.to_sql_error(error)),
         }
     }
 
     /// Converts a KV error for the client. A duplicate key becomes 23505 with the table's name and the key's values.
-    pub fn explain(&self, error: kv::Error) -> SqlError {
+    pub fn to_sql_error(&self, error: kv::Error) -> SqlError {
         if let kv::Error::AlreadyExists { key } = &error
             && let Some((_, storage_id, _, _)) = proto::keyspace::split_prefix(key)
             && let Some(table) = self.snapshot().tables().find(|table| table.storage_id == storage_id)
@@ -423,7 +550,7 @@ impl Session {
             // A commit error must hide the details that the current role may not see. Capture that role now, because
             // the commit ends SET LOCAL ROLE and may restore a more privileged one.
             let catalog = self.snapshot();
-            match std::panic::AssertUnwindSafe(self.commit_said()).catch_unwind().await {
+            match std::panic::AssertUnwindSafe(self.commit_with_notifications()).catch_unwind().await {
                 Ok(committed) => committed.map_err(|error| catalog.redacted(error)),
                 Err(_) => {
                     let message = "internal error during the commit: the transaction may or may not have happened";
@@ -440,7 +567,7 @@ impl Session {
     }
 
     /// Runs the deferred checks and ON COMMIT actions, and commits the transaction with its notifications.
-    fn commit_said(&mut self) -> BoxFuture<'_, SqlResult<()>> {
+    fn commit_with_notifications(&mut self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let mut ready = self.check_deferred("COMMIT", true).await;
             if ready.is_ok() && self.has_temporary {
@@ -453,12 +580,12 @@ impl Session {
                 self.rollback();
                 return Err(error);
             }
-            let (said, changes) = self.backend.pending.lock().take();
-            let count = said.len() as u64;
+            let (notifications, changes) = self.backend.pending.lock().take();
+            let count = notifications.len() as u64;
             let mut last = 0;
             if count > 0 {
                 let written = match self.txn().await {
-                    Ok(txn) => Box::pin(notify::write(&txn, &self.backend, said)).await,
+                    Ok(txn) => Box::pin(notify::write(&txn, &self.backend, notifications)).await,
                     Err(error) => Err(error),
                 };
                 match written {
@@ -491,14 +618,14 @@ impl Session {
             (None, Some(_)) => match self.gateway.client().begin().await {
                 Ok(txn) => Some(txn),
                 Err(error) => {
-                    self.abandon(pending, None);
+                    self.end_aborted(pending, None);
                     return Err(error.into());
                 }
             },
             (None, None) => None,
         };
         let Some(txn) = txn else {
-            self.end(true);
+            self.reset_after_transaction(true);
             return Ok(());
         };
         // Other sessions wait for this transaction's table locks by queueing on row locks. Hold those row locks beyond
@@ -508,9 +635,11 @@ impl Session {
         let result = self.commit_txn(&txn, pending.as_ref(), explicit).await;
         match result {
             Ok(version) => {
-                self.end(true);
+                self.reset_after_transaction(true);
                 let is_published = match (version, pending) {
-                    (Some(version), Some(pending)) => Box::pin(self.published(version, pending)).await,
+                    (Some(version), Some(pending)) => {
+                        Box::pin(publish_schema_change(&self.gateway, &mut self.outbox, version, pending)).await
+                    }
                     (None, Some(pending)) => {
                         self.gateway.collect(pending.discarded);
                         self.gateway.collect_indexes(pending.discarded_indexes);
@@ -528,7 +657,7 @@ impl Session {
                 // A commit with an unknown outcome may have succeeded. The data of its new tables must then not be
                 // deleted.
                 let unknown = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
-                self.abandon(pending.filter(|_| !unknown), queues);
+                self.end_aborted(pending.filter(|_| !unknown), queues);
                 Err(error)
             }
         }
@@ -563,7 +692,7 @@ impl Session {
         if let Some(recorder) = ChangeRecorder::of(txn) {
             recorder.finish(txn, &self.catalog.of(self.backend.database.id)).inspect_err(|_| txn.rollback())?;
         }
-        if self.isolation()? == Isolation::Serializable
+        if self.transaction.isolation(&self.settings)? == Isolation::Serializable
             && txn.write_count() > 0
             && (pending.is_some() || self.has_newer_table(txn))
         {
@@ -572,45 +701,21 @@ impl Session {
         // A new table definition must have a later commit timestamp than the bulk loads and constraint validations that
         // it relies on. Those ran after the start timestamp, so get a fresh timestamp from PD.
         let is_filled = |id: &u32| self.gateway.garbage().unpublished.contains(&garbage::Garbage::Storage(*id));
-        let rests_on_rows =
-            pending.is_some_and(|own| !own.changes.expected.is_empty() || own.unpublished.iter().any(is_filled));
+        let rests_on_rows = pending
+            .is_some_and(|pending| !pending.changes.expected.is_empty() || pending.unpublished.iter().any(is_filled));
         let floor = if explicit || rests_on_rows { CommitTsFloor::Pd } else { CommitTsFloor::StartTs };
         let max_commit_ts =
             (!self.gateway.plant().has(Planted::CommitPastLease)).then(|| self.catalog.bound(&self.transaction.fence));
         match txn.commit(CommitOptions { floor, max_commit_ts }).await {
             Ok(_) => Ok(version),
-            Err(error) => Err(self.explain(error)),
+            Err(error) => Err(self.to_sql_error(error)),
         }
-    }
-
-    /// Publishes a committed schema change to all gateways, and schedules the deletion of the data that it dropped.
-    /// Returns `false`, and warns the client, if some gateway has not acknowledged the new catalog.
-    async fn published(&mut self, version: Version, pending: PendingDdl) -> bool {
-        let published = self.gateway.publish(version).await;
-        match &published {
-            Ok(()) => {
-                let (copied, unread) = pending.changes.garbage.iter().partition(|id| pending.copied.contains(id));
-                self.gateway.collect_after_snapshots(copied);
-                self.gateway.collect([unread, pending.discarded].concat());
-                self.gateway.collect_indexes([pending.changes.dropped_indexes, pending.discarded_indexes].concat());
-                self.gateway.forget_garbage(pending.unpublished, pending.unpublished_indexes);
-            }
-            Err(error) => self.notices.push(
-                SqlError::notice(
-                    Severity::Warning,
-                    SqlState::WARNING,
-                    "the schema change is committed, but not every node has confirmed it yet",
-                )
-                .with_detail(error.message.clone()),
-            ),
-        }
-        published.is_ok()
     }
 
     /// Rolls back the open or failed transaction, if there is one.
     pub fn rollback(&mut self) {
         let (pending, queues) = match &mut self.transaction.state {
-            State::Open(open) | State::Failed { kept: Some(open), .. } => {
+            State::Open(open) | State::Failed { resumable: Some(open), .. } => {
                 let queues = open.txn.as_ref().and_then(|txn| {
                     let queues = self.transaction.tables.detach(txn);
                     txn.rollback();
@@ -620,7 +725,7 @@ impl Session {
             }
             _ => (None, None),
         };
-        self.abandon(pending, queues);
+        self.end_aborted(pending, queues);
     }
 
     /// Aborts the transaction after an error, and puts it into the failed state. An autocommit statement (`single`)
@@ -634,109 +739,101 @@ impl Session {
         let explicit = open.explicit;
         match std::mem::replace(&mut self.transaction.state, State::Idle) {
             State::Open(mut open) if !open.savepoints.is_empty() => {
-                self.unlock_since_savepoint(&mut open);
-                self.transaction.state = State::Failed { explicit, kept: Some(open), modes };
+                self.transaction.unlock_since_savepoint(&mut open, &self.gateway, &self.backend);
+                self.transaction.state = State::Failed { explicit, resumable: Some(open), modes };
                 return;
             }
             state => self.transaction.state = state,
         }
         self.rollback();
         if explicit || !single {
-            self.transaction.state = State::Failed { explicit, kept: None, modes };
+            self.transaction.state = State::Failed { explicit, resumable: None, modes };
         }
     }
 
     /// Waits up to a second until the locks of an aborted transaction are released. Call it before sending the error,
     /// so that another session's NOWAIT or SKIP LOCKED does not run into them afterwards.
     pub async fn await_lock_release(&mut self) {
-        let timeout = self.gateway.config().clock.sleep(RELEASE_PATIENCE);
-        select(pin!(self.locks_released()), timeout).await;
+        let timeout = self.gateway.config().clock.sleep(RELEASE_TIMEOUT);
+        select(pin!(self.transaction.locks_released(&self.backend)), timeout).await;
     }
 
-    /// Completes when the row, advisory and table locks of an aborted transaction or subtransaction are free.
-    pub(super) async fn locks_released(&mut self) {
-        if let Some(release) = self.transaction.lock_release.take() {
-            release.await;
-        }
-        self.backend.advisory.freed().await;
-        self.transaction.tables.left().await;
-    }
-
-    /// Releases the locks taken since the last savepoint. Called on an error, which aborts the innermost subtransaction
-    /// even before the client sends ROLLBACK TO.
-    fn unlock_since_savepoint(&mut self, open: &mut OpenTransaction) {
-        let (Some(txn), Some(savepoint)) = (open.txn.clone(), open.savepoints.last_mut()) else { return };
-        let (rows, (used, locked)) = (savepoint.rows, savepoint.tables);
-        let unlocking = async move { txn.restore_locks(rows).await }.boxed().shared();
-        savepoint.unlocking = Some(unlocking.clone());
-        self.transaction.lock_release = Some(unlocking.clone());
-        self.gateway.config().spawn.spawn(unlocking.boxed());
-        self.backend.advisory.end_since(savepoint.advisory);
-        self.transaction.fence.end_since(used);
-        self.transaction.tables.end_since(locked);
-    }
-
-    fn abandon(&mut self, pending: Option<PendingDdl>, queues: Option<DetachedRows>) {
+    fn end_aborted(&mut self, pending: Option<PendingDdl>, queues: Option<DetachedRows>) {
         if let Some(pending) = pending {
             // Restore the committed type definitions, which the transaction may have altered.
             user_types::learn(&self.catalog.of(self.backend.database.id));
             self.gateway.collect([pending.unpublished, pending.discarded].concat());
             self.gateway.collect_indexes([pending.unpublished_indexes, pending.discarded_indexes].concat());
         }
-        if let State::Open(open) | State::Failed { kept: Some(open), .. } = &self.transaction.state {
+        if let State::Open(open) | State::Failed { resumable: Some(open), .. } = &self.transaction.state {
             self.transaction.lock_release = open.txn.as_ref().and_then(Txn::lock_release);
         }
-        self.end(false);
+        self.reset_after_transaction(false);
         self.transaction.tables.end(queues);
     }
 
     /// Resets the session's state after the KV transaction has committed or rolled back.
-    pub(super) fn end(&mut self, committed: bool) {
+    pub(super) fn reset_after_transaction(&mut self, committed: bool) {
         let state = std::mem::replace(&mut self.transaction.state, State::Idle);
-        if matches!(state, State::Open(_) | State::Failed { kept: Some(_), .. }) {
+        if matches!(state, State::Open(_) | State::Failed { resumable: Some(_), .. }) {
             let counter = if committed { Counter::Commits } else { Counter::Rollbacks };
             self.gateway.counters().add(counter, oids::database(self.backend.database.id), 1);
         }
-        if let State::Open(open) | State::Failed { kept: Some(open), .. } = state
+        if let State::Open(open) | State::Failed { resumable: Some(open), .. } = state
             && let Some(settings) = open.settings
         {
             let values = if committed { &settings.committed } else { &settings.rolled_back };
             let changes = self.settings.restore(values);
-            self.changes.extend(changes);
+            self.outbox.add_parameter_changes(changes);
         }
         (self.transaction.snapshot_catalog, self.transaction.message_us) = (None, None);
         self.transaction.old_snapshots.clear();
         self.transaction.cumulative.end_transaction(committed);
         self.backend.sequences.set_lock_owner(None);
         self.transaction.fence.end();
-        self.end_cursors(committed);
+        self.portals.end_transaction(committed);
         user_types::end_transaction();
         if let Some(xid) = self.backend.ends(committed) {
-            self.record_outcome(xid, committed);
+            xid::record_outcome(&self.gateway, xid, committed);
         }
         self.backend.cancel.memory().end_transaction();
         self.backend.advisory.ends();
         self.backend.advisory.end_since(0);
         self.backend.pending.lock().take();
     }
+}
 
-    /// Saves the settings before the transaction first changes one, so that ROLLBACK, or the end of a SET LOCAL, can
-    /// restore them.
-    pub(super) fn before_setting(&mut self) {
-        if let State::Open(open) = &mut self.transaction.state
-            && open.settings.is_none()
-        {
-            let values = self.settings.values();
-            open.settings = Some(ChangedSettings { rolled_back: values.clone(), committed: values });
-        }
-    }
+/// Returns whether the running statement is one of several in a Query message. Outside of an explicit transaction
+/// block, these form an implicit one (PostgreSQL manual, 55.2.2.1).
+pub(crate) fn in_implicit_block(backend: &Backend) -> bool {
+    split(&backend.current_query()).len() > 1
+}
 
-    /// Records a non-LOCAL change of a setting, so that it survives the commit.
-    pub(super) fn after_setting(&mut self, name: &str) {
-        if let State::Open(open) = &mut self.transaction.state
-            && let Some(settings) = &mut open.settings
-        {
-            settings.committed.take_over(name, &self.settings);
+/// Publishes a committed schema change to all gateways, and schedules the deletion of the data that it dropped.
+/// Returns `false`, and warns the client, if some gateway has not acknowledged the new catalog.
+async fn publish_schema_change(
+    gateway: &Arc<Gateway>,
+    outbox: &mut Outbox,
+    version: Version,
+    pending: PendingDdl,
+) -> bool {
+    let published = gateway.publish(version).await;
+    match &published {
+        Ok(()) => {
+            let (copied, unread) = pending.changes.garbage.iter().partition(|id| pending.copied.contains(id));
+            gateway.collect_after_snapshots(copied);
+            gateway.collect([unread, pending.discarded].concat());
+            gateway.collect_indexes([pending.changes.dropped_indexes, pending.discarded_indexes].concat());
+            gateway.forget_garbage(pending.unpublished, pending.unpublished_indexes);
         }
+        Err(error) => outbox.add_notice(
+            SqlError::notice(
+                Severity::Warning,
+                SqlState::WARNING,
+                "the schema change is committed, but not every node has confirmed it yet",
+            )
+            .with_detail(error.message.clone()),
+        ),
     }
+    published.is_ok()
 }

@@ -13,9 +13,12 @@ use std::sync::Arc;
 use catalog::error::SqlError;
 use executor::plan_cache::CachedQuery;
 use gateway::sequence::CurrentValues;
-use sqlparser::ast::Statement;
+use pg::{
+    control::{ControlStatement, TransactionControl},
+    settings::ModeScope,
+};
 
-use super::RoutineState;
+use super::{RoutineState, Transaction};
 use crate::{
     plan::PlanKind,
     session::{
@@ -61,7 +64,9 @@ const REPEATABLE_FUNCTIONS: &[&str] = &[
 
 /// Returns whether a call of this session function leaves nothing behind once its transaction is rolled back.
 pub(crate) fn is_repeatable_function(name: &str) -> bool {
-    REPEATABLE_FUNCTIONS.iter().any(|known| known.strip_suffix('*').map_or(name == *known, |own| name.starts_with(own)))
+    REPEATABLE_FUNCTIONS
+        .iter()
+        .any(|pattern| pattern.strip_suffix('*').map_or(name == *pattern, |prefix| name.starts_with(prefix)))
 }
 
 /// Returns whether a command that a function issues leaves nothing behind once its transaction is rolled back.
@@ -69,15 +74,14 @@ pub(crate) fn is_repeatable_command(kind: &PlanKind) -> bool {
     match kind {
         PlanKind::Empty | PlanKind::Utility | PlanKind::Define(_) | PlanKind::CreateAs(_) => true,
         PlanKind::Key(_) | PlanKind::Query(_) | PlanKind::Declare(_) | PlanKind::Explain(_) => true,
-        PlanKind::Command(statement) => matches!(
-            **statement,
-            Statement::NOTIFY { .. }
-                | Statement::LISTEN { .. }
-                | Statement::UNLISTEN { .. }
-                | Statement::ShowVariable { .. }
-                | Statement::Set(_)
-        ),
-        PlanKind::Prepare(_) | PlanKind::Fetch(_) | PlanKind::Copy(_) => false,
+        PlanKind::Control(statement) => match &**statement {
+            ControlStatement::Transaction(TransactionControl::Modes(modes)) => modes.scope != ModeScope::Begin,
+            ControlStatement::Transaction(control) => matches!(control, TransactionControl::ImportSnapshot(_)),
+            ControlStatement::Notify { .. } | ControlStatement::Listen(_) | ControlStatement::Unlisten(_) => true,
+            ControlStatement::Show(_) => true,
+            ControlStatement::Discard(_) | ControlStatement::Deallocate(_) | ControlStatement::Close(_) => false,
+        },
+        PlanKind::Execute(_) | PlanKind::Prepare(_) | PlanKind::Fetch(_) | PlanKind::Copy(_) => false,
     }
 }
 
@@ -92,80 +96,15 @@ pub(crate) struct Checkpoint {
     unnamed_cursors: u64,
 }
 
-impl Session {
-    /// Records the state to which [`Session::rewind`] returns. No response may be sent between the two calls.
-    pub(crate) fn checkpoint(&self) -> Checkpoint {
-        // The patterns name every field, so that a new one does not compile without a decision about retries.
-        let Session {
-            backend,
-            settings,
-            transaction,
-            notices,
-            changes,
-            // A change of these is a lasting effect, except for the cursors that a rollback closes.
-            statements: _,
-            portals: _,
-            // These are caches, or belong to the client's message.
-            node: _,
-            gateway: _,
-            catalog: _,
-            active: _,
-            copy_in: _,
-            deadline: _,
-            has_temporary: _,
-            schema_changes: _,
-            view: _,
-        } = self;
-        let RoutineState {
-            unnamed_cursors,
-            // A change of these is a lasting effect.
-            origin: _,
-            is_seeded: _,
-            // These end with the command that sets them.
-            is_in_vacuum: _,
-            ddl_commands: _,
-        } = &transaction.routines;
-        Checkpoint {
-            notices: (notices.len(), backend.notice_count()),
-            changes: changes.len(),
-            settings: settings.values(),
-            sequences: backend.sequences.current_values(),
-            unnamed_cursors: *unnamed_cursors,
-        }
-    }
-
+impl Transaction {
     /// Returns whether the transaction that has failed with `error` may run again without the client's knowledge.
     pub(crate) fn may_retry(&self, error: &SqlError) -> bool {
-        error.is_retryable() && !self.transaction.has_lasting_effect
-    }
-
-    /// Rolls back a failed attempt, and removes its other traces from the session.
-    pub(crate) fn rewind(&mut self, checkpoint: &Checkpoint) {
-        let Checkpoint { notices: _, changes, settings, sequences, unnamed_cursors } = checkpoint;
-        self.rollback();
-        self.discard_notices(checkpoint);
-        self.changes.truncate(*changes);
-        self.settings.remove_newer_than(settings);
-        self.backend.sequences.restore(sequences);
-        self.transaction.routines.unnamed_cursors = *unnamed_cursors;
-    }
-
-    /// Drops the notices that were raised since `checkpoint`.
-    pub(crate) fn discard_notices(&mut self, checkpoint: &Checkpoint) {
-        self.notices.truncate(checkpoint.notices.0);
-        self.backend.truncate_notices(checkpoint.notices.1);
+        error.is_retryable() && !self.has_lasting_effect
     }
 
     /// Records that the client's message has had an effect that [`Session::rewind`] cannot undo.
     pub(crate) fn note_lasting_effect(&mut self) {
-        self.transaction.has_lasting_effect = true;
-    }
-
-    /// Records that a function moves or closes the portal `name`. That lasts unless a rollback closes the portal.
-    pub(crate) fn note_portal_use(&mut self, name: &str) {
-        if self.portals.get(name).is_some_and(|portal| portal.hold == HoldState::Done || portal.cursor.is_none()) {
-            self.note_lasting_effect();
-        }
+        self.has_lasting_effect = true;
     }
 
     /// Returns whether a portal's expressions and those of its tables have no lasting effect. Triggers are left out.
@@ -178,6 +117,72 @@ impl Session {
                 || query.statement().functions().any(may_last)
                 || tables.any(|table| table.family.callable.has_session_expression())
         };
-        !self.transaction.routines.is_seeded && !portal.plan.queries().iter().any(may_have_effect)
+        !self.routines.is_seeded && !portal.plan.queries().iter().any(may_have_effect)
+    }
+}
+
+impl Session {
+    /// Records the state to which [`Session::rewind`] returns. No response may be sent between the two calls.
+    pub(crate) fn checkpoint(&self) -> Checkpoint {
+        // The patterns name every field, so that a new one does not compile without a decision about retries.
+        let Session {
+            backend,
+            settings,
+            transaction,
+            outbox,
+            // A change of these is a lasting effect, except for the cursors that a rollback closes.
+            statements: _,
+            portals: _,
+            // These are caches, or belong to the client's message.
+            node: _,
+            gateway: _,
+            catalog: _,
+            active: _,
+            copy_in: _,
+            deadline: _,
+            has_temporary: _,
+            schema_changes: _,
+            catalog_views: _,
+        } = self;
+        let RoutineState {
+            unnamed_cursors,
+            // A change of these is a lasting effect.
+            origin: _,
+            is_seeded: _,
+            // These end with the command that sets them.
+            is_in_vacuum: _,
+            ddl_commands: _,
+        } = &transaction.routines;
+        Checkpoint {
+            notices: (outbox.notice_count(), backend.notice_count()),
+            changes: outbox.parameter_change_count(),
+            settings: settings.values(),
+            sequences: backend.sequences.current_values(),
+            unnamed_cursors: *unnamed_cursors,
+        }
+    }
+
+    /// Rolls back a failed attempt, and removes its other traces from the session.
+    pub(crate) fn rewind(&mut self, checkpoint: &Checkpoint) {
+        let Checkpoint { notices: _, changes, settings, sequences, unnamed_cursors } = checkpoint;
+        self.rollback();
+        self.discard_notices(checkpoint);
+        self.outbox.truncate_parameter_changes(*changes);
+        self.settings.remove_newer_than(settings);
+        self.backend.sequences.restore(sequences);
+        self.transaction.routines.unnamed_cursors = *unnamed_cursors;
+    }
+
+    /// Drops the notices that were raised since `checkpoint`.
+    pub(crate) fn discard_notices(&mut self, checkpoint: &Checkpoint) {
+        self.outbox.truncate_notices(checkpoint.notices.0);
+        self.backend.truncate_notices(checkpoint.notices.1);
+    }
+
+    /// Records that a function moves or closes the portal `name`. That lasts unless a rollback closes the portal.
+    pub(crate) fn note_portal_use(&mut self, name: &str) {
+        if self.portals.get(name).is_some_and(|portal| portal.hold == HoldState::Held || portal.cursor.is_none()) {
+            self.transaction.note_lasting_effect();
+        }
     }
 }

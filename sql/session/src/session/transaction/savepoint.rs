@@ -12,24 +12,24 @@ use ddl::{
 };
 use table::write::recorder::ChangeRecorder;
 
-use super::{ChangedSettings, OpenTransaction, Savepoint, State};
-use crate::session::{Session, TransactionStatus, protocol::portal::RunningStatement, query::run::guarded};
+use super::{ChangedSettings, OpenTransaction, Savepoint, State, Transaction};
+use crate::session::{Session, TransactionStatus, query::run::guarded};
 
 /// Maximum number of savepoints that a transaction holds at a time. Each may keep a few kilobytes of settings.
 const MAX_SAVEPOINTS: usize = 100_000;
 
 /// Returns error 3B001 for an unknown savepoint.
-fn unknown(name: &str) -> SqlError {
+fn no_savepoint(name: &str) -> SqlError {
     SqlError::new(SqlState("3B001"), format!("savepoint \"{name}\" does not exist"))
 }
 
 fn position(open: &OpenTransaction, name: &str) -> SqlResult<usize> {
-    open.savepoints.iter().rposition(|savepoint| savepoint.name == name).ok_or_else(|| unknown(name))
+    open.savepoints.iter().rposition(|savepoint| savepoint.name == name).ok_or_else(|| no_savepoint(name))
 }
 
-impl Session {
+impl Transaction {
     /// Fails with 25P01 outside of a transaction block.
-    fn in_block_for(&self, command: &str) -> SqlResult<()> {
+    pub(super) fn check_in_block(&self, command: &str) -> SqlResult<()> {
         if self.in_block() {
             return Ok(());
         }
@@ -37,19 +37,23 @@ impl Session {
         Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message))
     }
 
-    /// Runs SAVEPOINT. Fails with 25P01 outside of a transaction block.
-    pub(crate) async fn savepoint(&mut self, name: String) -> SqlResult<RunningStatement> {
-        self.in_block_for("SAVEPOINT")?;
-        self.place_savepoint(name).await?;
-        Ok(RunningStatement::done("SAVEPOINT"))
+    /// Makes the rows that are written from now on get the `xmin` of the innermost subtransaction.
+    fn update_writer_id(&self) {
+        let State::Open(open) = &self.state else { return };
+        let Some(txn) = &open.txn else { return };
+        let id = open.savepoints.last().map_or(txn.start_ts().0, |savepoint| savepoint.writer_id);
+        txn.set_writer_id(id);
+        self.fills.tables().iter().for_each(|(_, filling)| filling.set_writer_id(id));
     }
+}
 
+impl Session {
     /// Sets a savepoint. Unlike the SAVEPOINT statement, this also works outside of a transaction block.
     pub(crate) async fn place_savepoint(&mut self, name: String) -> SqlResult<()> {
         self.materialize_cursors().await?;
-        let txn = self.begun().await?;
+        let txn = self.locking_txn().await?;
         let (values, advisory) = (self.settings.values(), self.backend.advisory.place());
-        let said = self.backend.pending.lock().place();
+        let notifications = self.backend.pending.lock().place();
         let tables = (self.transaction.fence.place(), self.transaction.tables.place());
         let gateway = Arc::clone(&self.gateway);
         let open = self.open(false)?;
@@ -73,30 +77,14 @@ impl Session {
             advisory,
             tables,
             schema,
-            said,
+            notifications,
             settings,
             deferred,
             noted_catalog: ChangeRecorder::of(&txn).map(ChangeRecorder::noted_catalog).unwrap_or_default(),
         });
         self.transaction.cumulative.counters.begin_subtransaction(self.transaction.savepoint_count());
-        self.update_writer_id();
+        self.transaction.update_writer_id();
         Ok(())
-    }
-
-    /// Makes the rows that are written from now on get the `xmin` of the innermost subtransaction.
-    fn update_writer_id(&self) {
-        let State::Open(open) = &self.transaction.state else { return };
-        let Some(txn) = &open.txn else { return };
-        let id = open.savepoints.last().map_or(txn.start_ts().0, |savepoint| savepoint.writer_id);
-        txn.set_writer_id(id);
-        self.transaction.fills.tables().iter().for_each(|(_, filling)| filling.set_writer_id(id));
-    }
-
-    /// Runs RELEASE, which removes the savepoint and all later ones.
-    pub(crate) fn release(&mut self, name: &str) -> SqlResult<RunningStatement> {
-        self.in_block_for("RELEASE SAVEPOINT")?;
-        self.forget_savepoint(name)?;
-        Ok(RunningStatement::done("RELEASE"))
     }
 
     /// Removes a savepoint and all later ones, and keeps the changes made since.
@@ -107,33 +95,26 @@ impl Session {
         open.savepoints.truncate(at);
         open.large_objects.release(at);
         open.read_only = read_only;
-        self.portals.values_mut().for_each(|portal| portal.savepoints = portal.savepoints.min(at));
+        self.portals.release(at);
         self.backend.sequences.set_read_only(read_only);
         self.transaction.cumulative.counters.end_subtransactions(at, true);
-        self.update_writer_id();
+        self.transaction.update_writer_id();
         Ok(())
     }
 
-    /// Runs ROLLBACK TO, which also recovers a failed transaction.
-    pub(crate) async fn roll_back_to(&mut self, name: &str) -> SqlResult<RunningStatement> {
-        self.in_block_for("ROLLBACK TO SAVEPOINT")?;
-        self.return_to_savepoint(name).await?;
-        Ok(RunningStatement::done("ROLLBACK"))
-    }
-
-    /// Undoes everything that the transaction has done since the named savepoint.
+    /// Undoes everything that the transaction has done since the named savepoint. This recovers a failed transaction.
     pub(crate) async fn return_to_savepoint(&mut self, name: &str) -> SqlResult<()> {
         let (at, schema, pending) = match &self.transaction.state {
-            State::Open(open) | State::Failed { kept: Some(open), .. } => {
+            State::Open(open) | State::Failed { resumable: Some(open), .. } => {
                 let at = position(open, name)?;
                 (at, open.savepoints[at].schema.clone(), open.pending.clone())
             }
-            _ => return Err(unknown(name)),
+            _ => return Err(no_savepoint(name)),
         };
         let gateway = Arc::clone(&self.gateway);
-        let restored = guarded(self, async { schema.restore(&gateway, pending.as_deref()).await }).await?;
-        let (State::Open(open) | State::Failed { kept: Some(open), .. }) = &mut self.transaction.state else {
-            return Err(unknown(name));
+        let (restored, moves) = guarded(self, async { schema.restore(&gateway, pending.as_deref()).await }).await?;
+        let (State::Open(open) | State::Failed { resumable: Some(open), .. }) = &mut self.transaction.state else {
+            return Err(no_savepoint(name));
         };
         let unlocking = open.savepoints.last_mut().and_then(|savepoint| savepoint.unlocking.take());
         if let Some(unlocking) = unlocking {
@@ -141,10 +122,9 @@ impl Session {
         }
         open.savepoints.truncate(at + 1);
         open.large_objects.roll_back_to(at);
-        let moved = Vec::from_iter(restored.1.iter().map(|(from, _)| *from));
-        self.portals.retain(|_, portal| {
-            portal.savepoints <= at
-                && !pending.as_ref().is_some_and(|pending| portal.still_reads(&moved, &pending.catalog))
+        let moved = Vec::from_iter(moves.iter().map(|(from, _)| *from));
+        self.portals.roll_back_to(at, |portal| {
+            pending.as_ref().is_some_and(|pending| portal.still_reads(&moved, &pending.catalog))
         });
         open.read_only = open.savepoints[at].read_only;
         if let Some(txn) = &open.txn
@@ -153,7 +133,7 @@ impl Session {
             // The rollback failed and the state of the transaction's writes is unknown, so no savepoint is usable any
             // more.
             open.savepoints.clear();
-            gateway.collect(restored.1.into_iter().map(|(_, to)| to).collect());
+            gateway.collect(moves.into_iter().map(|(_, to)| to).collect());
             self.fail(false);
             return Err(error.into());
         }
@@ -161,7 +141,7 @@ impl Session {
         let (used, locked) = open.savepoints[at].tables;
         self.transaction.fence.end_since(used);
         self.transaction.tables.end_since(locked);
-        self.backend.pending.lock().roll_back_to(open.savepoints[at].said);
+        self.backend.pending.lock().roll_back_to(open.savepoints[at].notifications);
         open.deferred.lock().roll_back_to(&open.savepoints[at].deferred);
         let (values, ended) = open.savepoints[at].settings.clone();
         // `open.settings` has the values to apply when the transaction commits or rolls back. Reset it to its state at
@@ -169,22 +149,24 @@ impl Session {
         let unchanged = || ChangedSettings { rolled_back: values.clone(), committed: values.clone() };
         open.settings = open.settings.is_some().then(|| ended.unwrap_or_else(unchanged));
         let changes = self.settings.restore(&values);
-        self.changes.extend(changes);
+        self.outbox.add_parameter_changes(changes);
         if self.transaction.status() == TransactionStatus::Failed
-            && let State::Failed { kept: Some(open), .. } = std::mem::replace(&mut self.transaction.state, State::Idle)
+            && let State::Failed { resumable: Some(open), .. } =
+                std::mem::replace(&mut self.transaction.state, State::Idle)
         {
             self.transaction.state = State::Open(open);
         }
         self.transaction.cumulative.counters.end_subtransactions(at, false);
         self.transaction.cumulative.counters.begin_subtransaction(at + 1);
-        self.restore_schema(at, restored).await
+        self.restore_schema(at, restored, moves).await
     }
 
     /// Resets the pending schema changes to those of the savepoint `at`, and deletes the storage created since.
     async fn restore_schema(
         &mut self,
         at: usize,
-        (restored, moves): (Option<PendingDdl>, Vec<StorageMove>),
+        restored: Option<PendingDdl>,
+        moves: Vec<StorageMove>,
     ) -> SqlResult<()> {
         let gateway = Arc::clone(&self.gateway);
         let open = self.open(false)?;
@@ -207,9 +189,9 @@ impl Session {
             let schema = DdlSavepoint::now(&gateway, open.pending.as_ref(), None).await;
             open.savepoints[at].schema = schema?;
         }
-        self.update_writer_id();
+        self.transaction.update_writer_id();
         self.rebase();
-        txn.iter().for_each(|txn| self.update_recorder(txn));
+        txn.iter().for_each(|txn| self.transaction.update_recorder(txn, &self.catalog, &self.backend));
         catalog::user_types::learn(&self.snapshot());
         Ok(())
     }

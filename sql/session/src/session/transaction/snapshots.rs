@@ -4,10 +4,11 @@
 //! transaction keeps garbage collection from removing the row versions at that timestamp.
 
 use catalog::error::{SqlError, SqlResult, SqlState};
+use gateway::{Gateway, backend::Backend};
 use proto::Timestamp;
 use table::write::Isolation;
 
-use crate::session::{Session, protocol::portal::RunningStatement};
+use crate::session::Session;
 
 fn identifier(pid: u32, ts: Timestamp) -> String {
     format!("{pid:08X}-{:016X}-1", ts.0)
@@ -29,22 +30,15 @@ impl Session {
             ));
         }
         let txn = self.txn().await?;
-        if self.open(false)?.near || txn.first_snapshot() < txn.start_ts() {
+        if self.open(false)?.reads_nearest || txn.first_snapshot() < txn.start_ts() {
             return Err(SqlError::unsupported("an export of an imported or past snapshot"));
         }
         Ok(identifier(self.backend.pid, txn.read_ts().await?))
     }
 
-    /// Exports the snapshot at `ts` outside of a transaction, until the next command of this replication connection.
-    /// Returns its identifier. The caller must keep garbage collection below `ts` during the call.
-    pub(crate) fn export_past_snapshot(&self, ts: Timestamp) -> String {
-        self.backend.set_exported_snapshot(Some(self.gateway.client().begin_at(ts)));
-        identifier(self.backend.pid, ts)
-    }
-
     /// Runs SET TRANSACTION SNAPSHOT. Fails with 22023 unless the exporting transaction is still open, and with 0A000
     /// if it is in another database.
-    pub(crate) async fn import_snapshot(&mut self, identifier: &str) -> SqlResult<RunningStatement> {
+    pub(crate) async fn import_snapshot(&mut self, identifier: &str) -> SqlResult<()> {
         let open = self.open(false)?;
         if open.txn.is_some() || open.pending.is_some() || !open.savepoints.is_empty() {
             let message = "SET TRANSACTION SNAPSHOT must be called before any query";
@@ -77,10 +71,17 @@ impl Session {
                 "cannot import a snapshot from a different database",
             ));
         }
-        self.begin_with(&txn)?.unread = false;
+        self.adopt_txn(&txn)?.is_only_for_locks = false;
         if exporter.exported_snapshot == ts.0 {
             self.backend.set_slot_snapshot();
         }
-        Ok(RunningStatement::done("SET"))
+        Ok(())
     }
+}
+
+/// Exports the snapshot at `ts` outside of a transaction, until the next command of this replication connection.
+/// Returns its identifier. The caller must keep garbage collection below `ts` during the call.
+pub(crate) fn export_past_snapshot(gateway: &Gateway, backend: &Backend, ts: Timestamp) -> String {
+    backend.set_exported_snapshot(Some(gateway.client().begin_at(ts)));
+    identifier(backend.pid, ts)
 }

@@ -1,6 +1,6 @@
-//! Runs the commands that are neither queries nor DML: transaction control, SET and SHOW, DDL, PREPARE and EXECUTE.
+//! Runs schema changes, SET, PREPARE and EXECUTE.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::sync::Arc;
 
 use catalog::{
     CatalogSnapshot,
@@ -8,7 +8,7 @@ use catalog::{
     error::{Severity, SqlError, SqlResult, SqlState},
     planted::Planted,
     table_locks::Mode,
-    types::{Datum, FormatSettings, PgType},
+    types::{Datum, FormatSettings},
 };
 use ddl::{
     PendingDdl,
@@ -24,31 +24,22 @@ use ddl::{
     table::{alter_table, materialized, rewrite::LateLock, truncate},
 };
 use futures::FutureExt;
-use gateway::notification::Change;
 use pg::{access::AccessChange, ddl::Ddl, settings::SetStatement};
-use sqlparser::ast::{
-    DiscardObject, Ident, Set, Statement, TransactionAccessMode, TransactionIsolationLevel, TransactionMode,
-};
 use syntax::{
-    InnerStatement, PrepareStatement,
-    identifier::{folded, relation_name},
-    scalar::{Compiler, StatementInputs},
+    ExecuteArgument, ExecuteStatement, InnerStatement, PrepareStatement,
+    scalar::{CompileError, Compiler, StatementInputs},
 };
 use table::write::Isolation;
 
 use crate::{
-    field::Field,
     plan::PlanKind,
     session::{
-        Session, TransactionStatus,
-        functions::is_transaction_mode,
-        host::evaluator::SessionEvaluator,
-        protocol::{
-            portal::{Portal, PreparedStatement, RunningStatement, Tag, no_statement},
-            step::{RowBatch, RowShape},
-        },
-        settings::{ROLE, SESSION_AUTHORIZATION, Settings, descriptions::short_description},
-        transaction::{State, retry::Checkpoint},
+        Session,
+        functions::{is_transaction_mode, xid},
+        host::{evaluator::SessionEvaluator, tables::PreparedSource},
+        protocol::portal::{Portal, PreparedStatement, RunningStatement},
+        settings::Settings,
+        transaction::{self, retry::Checkpoint},
     },
 };
 
@@ -98,7 +89,7 @@ impl SchemaStatement<'_> {
 pub(crate) const MAX_DDL_RETRIES: u32 = 50;
 
 /// Updates what is derived from the objects that a DDL statement has changed since the catalog `before`.
-pub(crate) async fn settle(
+pub(crate) async fn update_derived_objects(
     gateway: &gateway::Gateway,
     before: &CatalogSnapshot,
     pending: &mut PendingDdl,
@@ -116,171 +107,35 @@ pub(crate) async fn settle(
 }
 
 impl Session {
-    /// Runs a command. `single` means that it is alone in its message and outside of a transaction. The futures of rare
-    /// or large commands are boxed, to keep this future small for BEGIN and COMMIT.
-    pub(crate) async fn command(&mut self, statement: &Arc<Statement>, single: bool) -> SqlResult<RunningStatement> {
-        if !single && matches!(**statement, Statement::Set(_)) {
-            // Open the implicit transaction, so that the SET is rolled back if a later statement fails.
-            self.open(false)?;
-        }
-        match &**statement {
-            Statement::StartTransaction { modes, .. } => self.begin(modes),
-            Statement::Commit { chain, .. } => self.end_block(true, *chain).await,
-            Statement::Rollback { chain, savepoint: None } => self.end_block(false, *chain).await,
-            Statement::Rollback { savepoint: Some(name), .. } => Box::pin(self.roll_back_to(&folded(name))).await,
-            Statement::Savepoint { name } => Box::pin(self.savepoint(folded(name))).await,
-            Statement::ReleaseSavepoint { name } => self.release(&folded(name)),
-            Statement::Set(Set::SetTransaction { snapshot: Some(identifier), .. }) => {
-                Box::pin(self.import_snapshot(identifier.to_string().trim_matches('\''))).await
-            }
-            Statement::Set(Set::SetTransaction { modes, session, .. }) => {
-                self.set_characteristics(modes, *session).map(|()| RunningStatement::done("SET"))
-            }
-            Statement::ShowVariable { variable } => self.show(variable),
-            Statement::Discard { object_type } => Box::pin(self.discard(object_type)).await,
-            Statement::Deallocate { name, .. } => self.deallocate(name),
-            Statement::NOTIFY { channel, payload } => {
-                self.open(false)?;
-                self.backend.pending.lock().notify(&folded(channel), payload.as_deref().unwrap_or_default())?;
-                Ok(RunningStatement::done("NOTIFY"))
-            }
-            Statement::LISTEN { channel } => self.listening("LISTEN", Change::Listen(folded(channel))),
-            Statement::UNLISTEN { channel } if channel.value == "*" && channel.quote_style.is_none() => {
-                self.listening("UNLISTEN", Change::UnlistenAll)
-            }
-            Statement::UNLISTEN { channel } => self.listening("UNLISTEN", Change::Unlisten(folded(channel))),
-            Statement::Close { cursor } => self.close_cursor(cursor),
-            other => Err(unsupported(other)),
-        }
-    }
-
-    fn begin(&mut self, modes: &[TransactionMode]) -> SqlResult<RunningStatement> {
-        if self.transaction.status() == TransactionStatus::InTransaction {
-            let message = "there is already a transaction in progress";
-            self.notices.push(SqlError::notice(Severity::Warning, SqlState::ACTIVE_SQL_TRANSACTION, message));
-        }
-        self.open(true)?.explicit = true;
-        self.set_modes(modes)?;
-        Ok(RunningStatement::done("BEGIN"))
-    }
-
-    /// Applies the modes of BEGIN or SET TRANSACTION. Fails with 25001 for a change of the isolation level after the
-    /// first query.
-    fn set_modes(&mut self, modes: &[TransactionMode]) -> SqlResult<()> {
-        for mode in modes {
-            match mode {
-                TransactionMode::AccessMode(access) => {
-                    self.set_read_only(*access == TransactionAccessMode::ReadOnly)?
-                }
-                TransactionMode::IsolationLevel(level) => self.set_isolation(Isolation::named(level_name(level))?)?,
-            }
-        }
-        Ok(())
-    }
-
-    fn set_isolation(&mut self, isolation: Isolation) -> SqlResult<()> {
-        let open = self.open(false)?;
-        if open.txn.is_some() && open.isolation != isolation {
-            if !open.unread {
-                let message = "SET TRANSACTION ISOLATION LEVEL must be called before any query";
-                return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
-            }
-            if [open.isolation, isolation].contains(&Isolation::Serializable) {
-                return Err(SqlError::unsupported("changing to or from SERIALIZABLE after LOCK TABLE"));
-            }
-        }
-        open.isolation = isolation;
-        Ok(())
-    }
-
-    async fn end_block(&mut self, commit: bool, chain: bool) -> SqlResult<RunningStatement> {
-        let status = self.transaction.status();
-        if status == TransactionStatus::Idle {
-            if chain {
-                let message = format!(
-                    "{} AND CHAIN can only be used in transaction blocks",
-                    if commit { "COMMIT" } else { "ROLLBACK" }
-                );
-                return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
-            }
-            let message = "there is no transaction in progress";
-            self.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
-        }
-        let commit = commit && status != TransactionStatus::Failed;
-        if commit {
-            self.hold_cursors().await?
-        } else {
-            self.end_portals()
-        }
-        self.end_transaction(commit, chain).await?;
-        Ok(RunningStatement::done(if commit { "COMMIT" } else { "ROLLBACK" }))
-    }
-
-    /// Commits or rolls back. With `chain`, starts a new transaction with the same modes.
-    pub(crate) async fn end_transaction(&mut self, commit: bool, chain: bool) -> SqlResult<()> {
-        let (explicit, modes) = (self.in_block(), self.transaction.modes().filter(|_| chain));
-        if commit {
-            self.commit().await?;
-        } else {
-            self.rollback();
-            Box::pin(self.locks_released()).await;
-        }
-        if let Some(modes) = modes {
-            let open = self.open(explicit)?;
-            (open.isolation, open.read_only, open.deferrable) = (modes.isolation, modes.read_only, modes.deferrable);
-        }
-        Ok(())
-    }
-
-    fn reset_all(&mut self) {
+    pub(super) fn reset_all(&mut self) {
         self.schema_changes += 1;
-        self.before_setting();
+        self.transaction.before_setting(&self.settings);
         if let Some(changed) = self.transaction.open().and_then(|open| open.settings.as_mut()) {
             changed.committed.reset_all(&self.settings);
         }
         let changes = self.settings.reset_all();
-        self.changes.extend(changes);
-    }
-
-    /// Runs SET TRANSACTION, or with `of_session` SET SESSION CHARACTERISTICS.
-    fn set_characteristics(&mut self, modes: &[TransactionMode], of_session: bool) -> SqlResult<()> {
-        if of_session {
-            return modes.iter().try_for_each(|mode| {
-                let (name, value) = match mode {
-                    TransactionMode::AccessMode(TransactionAccessMode::ReadOnly) => {
-                        ("default_transaction_read_only", "on")
-                    }
-                    TransactionMode::AccessMode(_) => ("default_transaction_read_only", "off"),
-                    TransactionMode::IsolationLevel(level) => ("default_transaction_isolation", level_name(level)),
-                };
-                self.assign(name, Some(value), false)
-            });
-        }
-        if self.transaction.status() != TransactionStatus::Idle || self.is_in_function() || self.in_implicit_block() {
-            return self.set_modes(modes);
-        }
-        let message = "SET TRANSACTION can only be used in transaction blocks";
-        self.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
-        Ok(())
+        self.outbox.add_parameter_changes(changes);
     }
 
     /// Runs SET or RESET. `single` means that it is alone in its message and outside of a transaction.
-    pub(crate) fn set(&mut self, set: &SetStatement, single: bool) -> SqlResult<()> {
+    pub(crate) fn run_set(&mut self, set: &SetStatement, single: bool) -> SqlResult<()> {
         if !single {
             // Open the implicit transaction, so that the change is rolled back if a later statement fails.
             self.open(false)?;
         }
-        if set.local && !self.admits_local(single)? {
+        if set.local && !self.can_set_local(single)? {
             return Ok(());
         }
         match (set.assignment.name.as_deref(), set.assignment.value.as_deref()) {
             (Some(name), value) if is_transaction_mode(name) => {
-                let value =
-                    value.map_or_else(|| Settings::default().show(name).map(str::to_owned), |it| Ok(it.to_owned()))?;
-                let applies = self.in_block() || self.is_in_function() || self.in_implicit_block();
+                let value = value
+                    .map_or_else(|| Settings::default().show(name).map(str::to_owned), |value| Ok(value.to_owned()))?;
+                let applies = self.transaction.in_block()
+                    || self.transaction.is_in_function()
+                    || transaction::in_implicit_block(&self.backend);
                 self.set_transaction_mode(name, &value, applies)
             }
-            (Some(name), value) => self.assign(name, value, set.local),
+            (Some(name), value) => self.assign_setting(name, value, set.local),
             (None, _) => {
                 self.reset_all();
                 Ok(())
@@ -295,112 +150,33 @@ impl Session {
         checked.set(name, value)?;
         match checked.spelling(name).as_str() {
             _ if !applies => Ok(()),
-            "transaction_isolation" => self.set_isolation(Isolation::named(checked.show(name)?)?),
+            "transaction_isolation" => self.open(false)?.set_isolation(Isolation::named(checked.show(name)?)?),
             "transaction_read_only" => self.set_read_only(checked.is_on(name)),
-            _ => self.set_deferrable(checked.is_on(name)),
-        }
-    }
-
-    fn show(&mut self, variable: &[Ident]) -> SqlResult<RunningStatement> {
-        let name = show_name(variable);
-        let runs = self.node.planner_runs().to_string();
-        let rows: Vec<Vec<Datum>> = match name.to_lowercase().as_str() {
-            "all" => {
-                let description = |name: &str| short_description(name).map_or(Datum::Null, Datum::text);
-                let row = |(name, value): (&str, &str)| vec![Datum::text(name), Datum::text(value), description(name)];
-                self.seen_settings()?.all().map(row).collect()
-            }
-            "flaredb.planner_runs" => vec![vec![Datum::text(runs)]],
-            _ => vec![vec![Datum::text(self.seen_settings()?.show(name)?)]],
-        };
-        Ok(self.text_rows("SHOW", rows))
-    }
-
-    /// Returns the isolation level of the open transaction, or else of the next one.
-    pub(crate) fn isolation(&self) -> SqlResult<Isolation> {
-        match &self.transaction.state {
-            State::Open(open) => Ok(open.isolation),
-            _ => Ok(self.settings.typed.default_isolation),
-        }
-    }
-
-    /// Returns a completed statement with this command tag and these rows, whose columns are all of type text.
-    fn text_rows(&self, tag: &str, rows: Vec<Vec<Datum>>) -> RunningStatement {
-        let width = rows.first().map_or(1, Vec::len);
-        let types = vec![PgType::Text.plain(); width];
-        let shape = Arc::new(RowShape { types, settings: self.settings.format.clone() });
-        let mut running = RunningStatement::with_tag(Tag::Fixed(tag.to_owned()));
-        let count = rows.len();
-        let datums = rows.into_iter().flatten().collect();
-        running.ready = VecDeque::from([RowBatch::from_datums(Arc::clone(&shape), count, datums)]);
-        running.shape = shape;
-        running
-    }
-
-    /// Queues a LISTEN or UNLISTEN, which takes effect at COMMIT.
-    fn listening(&mut self, tag: &str, change: Change) -> SqlResult<RunningStatement> {
-        self.open(false)?;
-        self.backend.pending.lock().change(change);
-        Ok(RunningStatement::done(tag))
-    }
-
-    async fn discard(&mut self, object: &DiscardObject) -> SqlResult<RunningStatement> {
-        match object {
-            DiscardObject::ALL => {
-                self.check_top_level("DISCARD ALL")?;
-                [SESSION_AUTHORIZATION, ROLE].into_iter().try_for_each(|name| self.assign(name, None, false))?;
-                self.statements.clear();
-                self.portals.clear();
-                self.backend.sequences.forget();
-                self.backend.advisory.unlock_all().await;
-                self.gateway.channels().unlisten(self.backend.pid, None);
-                self.reset_all();
-                self.drop_temporary().await;
-                Ok(RunningStatement::done("DISCARD ALL"))
-            }
-            DiscardObject::PLANS => {
-                self.discard_plans();
-                Ok(RunningStatement::done("DISCARD PLANS"))
-            }
-            DiscardObject::SEQUENCES => {
-                self.backend.sequences.forget();
-                Ok(RunningStatement::done("DISCARD SEQUENCES"))
-            }
-            DiscardObject::TEMP => {
-                self.drop_temporary().await;
-                Ok(RunningStatement::done("DISCARD TEMP"))
-            }
-        }
-    }
-
-    fn deallocate(&mut self, name: &Ident) -> SqlResult<RunningStatement> {
-        if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("all") {
-            self.statements.clear();
-            return Ok(RunningStatement::done("DEALLOCATE ALL"));
-        }
-        let name = folded(name);
-        match self.statements.remove(&name) {
-            Some(_) => Ok(RunningStatement::done("DEALLOCATE")),
-            None => Err(no_statement(&name)),
+            _ => self.open(false)?.set_deferrable(checked.is_on(name)),
         }
     }
 
     /// Resolves an EXECUTE to its prepared statement and parameter values.
-    pub(crate) async fn executed(&mut self, statement: &Statement) -> SqlResult<(Arc<PreparedStatement>, Vec<Datum>)> {
-        let Statement::Execute { name: Some(name), parameters, .. } = statement else {
-            return Err(unsupported(statement));
-        };
-        let name = relation_name(name)?.name;
-        let prepared = self.statement(&name)?;
+    pub(crate) async fn bind_execute_arguments(
+        &mut self,
+        execute: &ExecuteStatement,
+    ) -> SqlResult<(Arc<PreparedStatement>, Vec<Datum>)> {
+        let ExecuteStatement { name, arguments } = execute;
+        let prepared = self.prepared_statement(name)?;
         let types = &prepared.plan.param_types;
-        if parameters.len() != types.len() {
+        if arguments.len() != types.len() {
             return Err(SqlError::syntax(format!("wrong number of parameters for prepared statement \"{name}\""))
-                .with_detail(format!("Expected {} parameters but got {}.", types.len(), parameters.len())));
+                .with_detail(format!("Expected {} parameters but got {}.", types.len(), arguments.len())));
         }
-        let mut params = Vec::with_capacity(parameters.len());
+        let mut params = Vec::with_capacity(arguments.len());
         let now_us = self.gateway.config().clock.wall_us() as i64;
-        for (argument, pg_type) in parameters.iter().zip(types) {
-            let scalar = Compiler::new(StatementInputs::default()).assigned(argument, pg_type.plain(), "parameter");
+        for (argument, pg_type) in arguments.iter().zip(types) {
+            let scalar = match argument {
+                ExecuteArgument::Tree(expr) => {
+                    Compiler::new(StatementInputs::default()).assigned(expr, pg_type.plain(), "parameter")
+                }
+                ExecuteArgument::Text(_) => Err(CompileError::Unknown),
+            };
             params.push(match scalar.map_err(|refusal| refusal.into_error("this argument of EXECUTE")) {
                 Ok(scalar) => scalar.eval(&syntax::scalar::Env {
                     row: &[],
@@ -422,18 +198,18 @@ impl Session {
     /// Runs an SQL EXECUTE, which is the statement of the portal `outer`.
     pub(crate) async fn execute_prepared(
         &mut self,
-        statement: &Statement,
+        execute: &ExecuteStatement,
         outer: &mut Portal,
         single: bool,
     ) -> SqlResult<RunningStatement> {
-        let (prepared, params) = self.executed(statement).await?;
+        let (prepared, params) = self.bind_execute_arguments(execute).await?;
         let runs = matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_) | PlanKind::Empty);
         if !runs {
             return Err(SqlError::unsupported("EXECUTE of a statement that is no query or change"));
         }
         let (formats, is_paged, rule_rows) = (outer.formats.clone(), outer.is_paged, outer.rule_rows.clone());
         let mut portal = Portal { formats, is_paged, rule_rows, ..Portal::new(prepared, params) };
-        let started = self.start(&mut portal, single).await;
+        let started = self.start_portal(&mut portal, single).await;
         outer.rule_rows = portal.rule_rows;
         started
     }
@@ -445,16 +221,21 @@ impl Session {
         let types = prepare.types.iter().map(|name| ddl::type_name::of_parameter(name, &catalog));
         let prepared = self.prepare_command(sql.clone(), command.clone(), types.collect::<SqlResult<_>>()?);
         // PostgreSQL shows the client's whole message as the text of a prepared statement.
-        let message = if self.is_in_function() { text.to_owned() } else { self.backend.current_query() };
+        let message = if self.transaction.is_in_function() { text.to_owned() } else { self.backend.current_query() };
         let before = message.find(text).map_or(0, |start| message[..start].chars().count() as u32);
         let prepared = prepared.map_err(|error| error.shifted(*at))?;
-        self.keep_statement(&prepare.name, PreparedStatement { sql_offset: before + *at, ..prepared }, Some(&message))?;
+        let prepared = PreparedStatement { sql_offset: before + *at, ..prepared };
+        self.statements.add(&prepare.name, prepared, || PreparedSource::new(&message, true, &self.gateway))?;
         Ok(RunningStatement::done("PREPARE"))
     }
 
     /// Runs a schema change. `single` means that it is its own transaction: it is then committed here, and retried
     /// after a conflict.
-    pub async fn schema_change(&mut self, statement: SchemaStatement<'_>, single: bool) -> SqlResult<RunningStatement> {
+    pub(crate) async fn schema_change(
+        &mut self,
+        statement: SchemaStatement<'_>,
+        single: bool,
+    ) -> SqlResult<RunningStatement> {
         let (checkpoint, mut retries) = (self.checkpoint(), 0);
         loop {
             let result = match self.change_schema(statement, single).await {
@@ -463,7 +244,7 @@ impl Session {
             };
             match result {
                 Ok(tag) => return Ok(RunningStatement::done(tag)),
-                Err(error) if single && self.may_retry(&error) && retries < MAX_DDL_RETRIES => {
+                Err(error) if single && self.transaction.may_retry(&error) && retries < MAX_DDL_RETRIES => {
                     retries += 1;
                     self.prepare_retry(&checkpoint).await?;
                 }
@@ -486,33 +267,37 @@ impl Session {
     }
 
     /// Takes the table locks that a schema change needs.
-    async fn lock_changed(&mut self, statement: &SchemaStatement<'_>) -> SqlResult<()> {
+    async fn lock_changed_tables(&mut self, statement: &SchemaStatement<'_>) -> SqlResult<()> {
         match statement {
-            SchemaStatement::Ddl(statement, sql) => self.lock_for(sql, |catalog| locks::of(statement, catalog)).await?,
+            SchemaStatement::Ddl(statement, sql) => {
+                self.lock_tables_for(sql, |catalog| locks::of(statement, catalog)).await?
+            }
             SchemaStatement::Domain(alter) => {
-                self.lock_for("ALTER DOMAIN", |catalog| domain::locks(alter, catalog)).await?;
+                self.lock_tables_for("ALTER DOMAIN", |catalog| domain::locks(alter, catalog)).await?;
             }
             SchemaStatement::Materialized(change) => {
-                self.lock_for("a materialized view", |catalog| materialized::locks(change, catalog)).await?;
+                self.lock_tables_for("a materialized view", |catalog| materialized::locks(change, catalog)).await?;
             }
             SchemaStatement::Access(AccessChange::Policy(statement)) => {
                 let table = |catalog: &CatalogSnapshot| {
                     Vec::from_iter(policy::table(catalog, statement).map(|table| (table.id, Mode::AccessExclusive)))
                 };
-                self.lock_for("a policy", table).await?;
+                self.lock_tables_for("a policy", table).await?;
             }
             SchemaStatement::Publication(statement) => {
-                self.lock_for(statement.tag(), |catalog| publication::locks(statement, catalog)).await?;
+                self.lock_tables_for(statement.tag(), |catalog| publication::locks(statement, catalog)).await?;
             }
-            SchemaStatement::Drop(request) => self.lock_for("DROP", |catalog| locks::of_drop(request, catalog)).await?,
+            SchemaStatement::Drop(request) => {
+                self.lock_tables_for("DROP", |catalog| locks::of_drop(request, catalog)).await?
+            }
             SchemaStatement::Define(sql, tag) if tag.starts_with("DROP") => {
                 let tables = |catalog: &CatalogSnapshot| {
                     Request::read(catalog, sql).map(|request| locks::of_drop(&request, catalog)).unwrap_or_default()
                 };
-                self.lock_for(sql, tables).await?;
+                self.lock_tables_for(sql, tables).await?;
             }
             SchemaStatement::Define(sql, tag) if !self.gateway.plant().has(Planted::TriggerWithoutLock) => {
-                self.lock_for(tag, |catalog| locks::of_definition(sql, catalog)).await?;
+                self.lock_tables_for(tag, |catalog| locks::of_definition(sql, catalog)).await?;
             }
             SchemaStatement::Define(..)
             | SchemaStatement::Access(_)
@@ -525,29 +310,34 @@ impl Session {
     }
 
     /// Checks that the session may run a schema change, and takes its locks.
-    pub(crate) async fn begin_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
-        self.admit_change(statement).await?;
-        self.lock_changed(&statement).await
+    pub(crate) async fn begin_schema_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
+        self.admit_schema_change(statement).await?;
+        self.lock_changed_tables(&statement).await
     }
 
     /// Authorizes a schema change outside of a transaction block, and takes its table locks. For an online table
     /// rewrite, returns the ACCESS EXCLUSIVE lock without taking it; the rewrite takes it near its end.
-    async fn begin_online(&mut self, statement: SchemaStatement<'_>) -> SqlResult<Option<LateLock>> {
-        self.admit_change(statement).await?;
+    async fn begin_online_schema_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<Option<LateLock>> {
+        self.admit_schema_change(statement).await?;
         if let SchemaStatement::Ddl(ddl, sql) = statement {
             let table =
                 |catalog: &_| Vec::from_iter(locks::online(ddl, catalog).map(|id| (id, Mode::ShareUpdateExclusive)));
-            self.lock_for("ALTER TABLE", table).await?;
+            self.lock_tables_for("ALTER TABLE", table).await?;
             if locks::online(ddl, &self.snapshot()).is_some() {
                 let (tables, fence) = (Arc::clone(&self.transaction.tables), Arc::clone(&self.transaction.fence));
-                return Ok(Some(LateLock { tables, fence, txn: self.begun().await?, ask: self.ask(sql) }));
+                return Ok(Some(LateLock {
+                    tables,
+                    fence,
+                    txn: self.locking_txn().await?,
+                    ask: self.settings.lock_request(sql),
+                }));
             }
         }
-        self.lock_changed(&statement).await.map(|()| None)
+        self.lock_changed_tables(&statement).await.map(|()| None)
     }
 
     /// Fails with 25006 in a read-only transaction, and with 42501 if the user lacks the privileges.
-    pub(crate) async fn admit_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
+    pub(crate) async fn admit_schema_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
         self.catalog.held().await?;
         let command = match statement {
             SchemaStatement::Ddl(ddl, _) => ddl.tag(),
@@ -562,7 +352,7 @@ impl Session {
             statement,
             SchemaStatement::Role(pg::RoleStatement::SystemSetting { .. } | pg::RoleStatement::ResetSystemSettings)
         );
-        if is_alter_system { self.check_current(command) } else { self.admit_write(command, false) }?;
+        if is_alter_system { self.check_not_in_past(command) } else { self.admit_write(command, false) }?;
         statement.authorize(&self.snapshot())
     }
 
@@ -595,30 +385,31 @@ impl Session {
     ) -> SqlResult<Option<&'static str>> {
         gateway::thread::enter().await?;
         let late_lock = match single {
-            true => self.begin_online(statement).await?,
-            false => self.begin_change(statement).await.map(|()| None)?,
+            true => self.begin_online_schema_change(statement).await?,
+            false => self.begin_schema_change(statement).await.map(|()| None)?,
         };
         let txn = self.open(false)?.txn.clone();
         self.rebase();
         let base = self.catalog.of(self.backend.database.id);
-        let keeps_snapshot = matches!(self.isolation()?, Isolation::RepeatableRead | Isolation::Serializable)
-            && !self.open(false)?.unread;
+        let keeps_snapshot =
+            matches!(self.transaction.isolation(&self.settings)?, Isolation::RepeatableRead | Isolation::Serializable)
+                && !self.open(false)?.is_only_for_locks;
         let (settings, locks_late) = (self.timed_settings(), late_lock.is_some());
         let snapshot = txn.as_ref().filter(|_| keeps_snapshot).and_then(|txn| txn.read_ts_taken());
         let transaction = DdlTransaction { snapshot, txn, late_lock, ..self.ddl_transaction(&settings, single) };
         let open = self.open(false)?;
         let mut pending = open.pending.as_deref().cloned().unwrap_or_else(|| PendingDdl::new(&base));
-        let searched = self.searched(&pending.catalog, true);
+        let searched = self.search_path_and_role(&pending.catalog, true);
         Arc::make_mut(&mut pending.catalog).search(searched);
-        pending.session_snapshot = Arc::new(self.facts());
+        pending.session_snapshot = Arc::new(self.session_snapshot());
         let before = Arc::clone(&pending.catalog);
         statement.authorize(&before)?;
         // Refuse ALTER TABLE up front if the table has deferred constraint checks pending. Otherwise a table rewrite
         // could fail with the wrong error, on duplicates that a deferred constraint temporarily allows.
         if let SchemaStatement::Ddl(ddl @ Ddl::AlterTable(_), _) = statement {
-            self.check_tables_not_in_use(Some(ddl), (&*before, &pending), "ALTER TABLE").boxed().await?;
+            self.check_tables_not_in_use(Some(ddl), &*before, &pending, "ALTER TABLE").boxed().await?;
         }
-        let applied = self.apply(&mut pending, statement, transaction).boxed().await;
+        let applied = self.apply_schema_change(&mut pending, statement, transaction).boxed().await;
         // A failed statement may already have registered a changed type, so restore the old type definitions.
         let applied = applied.and_then(|tag| ddl::table::typed_table::check_types(&before, &pending).map(|()| tag));
         let tag = applied.and_then(|tag| object::check_changed(&before, &pending).map(|()| tag)).inspect_err(|_| {
@@ -626,26 +417,26 @@ impl Session {
                 catalog::user_types::learn(&before);
             }
         })?;
-        settle(&self.gateway, &before, &mut pending).boxed().await?;
+        update_derived_objects(&self.gateway, &before, &mut pending).boxed().await?;
         let features = ddl::cluster_version::gated_features(&before, &pending);
         self.gateway.check_cluster_version(&features).boxed().await?;
         ddl::table::placement::check(&self.gateway, &before, &pending, self.backend.database.id).boxed().await?;
         let ddl = if let SchemaStatement::Ddl(ddl, _) = statement { Some(ddl) } else { None };
-        self.check_tables_not_in_use(ddl, (&*before, &pending), tag).boxed().await?;
+        self.check_tables_not_in_use(ddl, &*before, &pending, tag).boxed().await?;
         if !self.lock_records(&pending, tag).boxed().await? {
-            return self.discard_changes(pending, &before).map(|()| None);
+            return self.discard_schema_changes(pending, &before).map(|()| None);
         }
-        self.keep_changes(pending)?;
+        self.keep_schema_changes(pending)?;
         if let Some(Ddl::Truncate(truncate)) = ddl {
             self.record_truncate(&before, truncate).boxed().await?;
         }
-        if self.in_block() && self.open(false)?.txn.is_some() {
-            self.assign_xid().boxed().await?;
+        if self.transaction.in_block() && self.open(false)?.txn.is_some() {
+            xid::assign_xid(&self.gateway, &self.backend).boxed().await?;
         }
         if locks_late {
             // The ACCESS EXCLUSIVE lock was postponed to the end of an online table rewrite. Take it now, in case no
             // rewrite was needed.
-            self.lock_changed(&statement).await?;
+            self.lock_changed_tables(&statement).await?;
         }
         Ok(Some(tag))
     }
@@ -659,7 +450,7 @@ impl Session {
             snapshot: None,
             txn: None,
             settings: settings.clone(),
-            lock_timeout: self.lock_timeout(),
+            lock_timeout: self.settings.typed.lock_timeout,
             guard: self.guard(),
             backend: Arc::clone(&self.backend),
             late_lock: None,
@@ -668,7 +459,11 @@ impl Session {
     }
 
     /// Discards a statement's schema changes, and deletes the rows and index entries that it has bulk-loaded.
-    pub(crate) fn discard_changes(&mut self, mut pending: PendingDdl, before: &CatalogSnapshot) -> SqlResult<()> {
+    pub(crate) fn discard_schema_changes(
+        &mut self,
+        mut pending: PendingDdl,
+        before: &CatalogSnapshot,
+    ) -> SqlResult<()> {
         if let Some(earlier) = &self.open(false)?.pending {
             pending.unpublished.retain(|id| !earlier.unpublished.contains(id));
             pending.unpublished_indexes.retain(|id| !earlier.unpublished_indexes.contains(id));
@@ -687,7 +482,7 @@ impl Session {
     }
 
     /// Makes a statement's schema changes the transaction's pending changes.
-    pub(crate) fn keep_changes(&mut self, mut pending: PendingDdl) -> SqlResult<()> {
+    pub(crate) fn keep_schema_changes(&mut self, mut pending: PendingDdl) -> SqlResult<()> {
         self.schema_changes += 1;
         catalog::user_types::learn(&pending.catalog);
         let open = self.open(false)?;
@@ -700,18 +495,18 @@ impl Session {
     }
 
     /// Runs a DDL statement, adding its changes to the uncommitted schema changes `pending`. Returns the command tag.
-    pub(crate) async fn apply(
+    pub(crate) async fn apply_schema_change(
         &mut self,
         pending: &mut PendingDdl,
         statement: SchemaStatement<'_>,
         transaction: DdlTransaction<'_>,
     ) -> SqlResult<&'static str> {
-        let (gateway, facts) = (Arc::clone(&self.gateway), Arc::clone(&pending.session_snapshot));
+        let (gateway, session_snapshot) = (Arc::clone(&self.gateway), Arc::clone(&pending.session_snapshot));
         let (tag, notices) = match statement {
             SchemaStatement::Ddl(statement, _) => {
                 let mut earlier = Vec::new();
                 let applied = self.apply_ddl(transaction, pending, statement, &mut earlier).await;
-                self.notices.extend(earlier);
+                self.outbox.add_notices(earlier);
                 (statement.tag(), applied?)
             }
             SchemaStatement::Drop(request) => {
@@ -723,11 +518,11 @@ impl Session {
             }
             SchemaStatement::Define(sql, tag @ "ALTER TYPE") if let Some(alter) = AlterStoredType::of(sql) => {
                 let before = Arc::clone(&pending.catalog);
-                self.define(pending, sql, tag).await?;
+                self.define_object(pending, sql, tag).await?;
                 let evaluator = SessionEvaluator::new(self);
                 let before_scan = |table: u32| evaluator.before_scan(table);
                 let transaction = &DdlTransaction { evaluator: &evaluator, before_scan: &before_scan, ..transaction };
-                let place = partition::DdlScope { gateway: &gateway, transaction, session_snapshot: &facts };
+                let place = partition::DdlScope { gateway: &gateway, transaction, session_snapshot: &session_snapshot };
                 return alter.follow(place, pending, &before).await.map(|()| tag);
             }
             SchemaStatement::Define(sql, tag @ "COMMENT")
@@ -735,26 +530,32 @@ impl Session {
             {
                 return self.comment_on_large_object(&name, &text).await.map(|()| tag);
             }
-            SchemaStatement::Define(sql, tag) => return self.define(pending, sql, tag).await.map(|()| tag),
+            SchemaStatement::Define(sql, tag) => return self.define_object(pending, sql, tag).await.map(|()| tag),
             SchemaStatement::Access(change) => return self.change_access(pending, change).await,
-            SchemaStatement::Publication(own) => (own.tag(), publication::run(&gateway, pending, own).await?),
-            SchemaStatement::EventTrigger(own) => return ddl::object::event_trigger::run(&gateway, pending, own).await,
-            SchemaStatement::Subscription(own, tables) => return self.change_subscription(pending, own, tables).await,
+            SchemaStatement::Publication(statement) => {
+                (statement.tag(), publication::run(&gateway, pending, statement).await?)
+            }
+            SchemaStatement::EventTrigger(statement) => {
+                return ddl::object::event_trigger::run(&gateway, pending, statement).await;
+            }
+            SchemaStatement::Subscription(statement, tables) => {
+                return self.change_subscription(pending, statement, tables).await;
+            }
             SchemaStatement::Role(statement) => self.change_roles(pending, statement).await?,
             SchemaStatement::Database(statement) => {
                 let all = self.catalog.current();
                 ("DATABASE", database::run(&gateway, pending, statement, &all).await?)
             }
             SchemaStatement::Materialized(change) => {
-                ("MATERIALIZED VIEW", materialized::run(&gateway, pending, change, &facts).await?)
+                ("MATERIALIZED VIEW", materialized::run(&gateway, pending, change, &session_snapshot).await?)
             }
             SchemaStatement::Domain(alter) => {
                 let transaction = &DdlTransaction { evaluator: &SessionEvaluator::new(self), ..transaction };
-                let place = partition::DdlScope { gateway: &gateway, transaction, session_snapshot: &facts };
+                let place = partition::DdlScope { gateway: &gateway, transaction, session_snapshot: &session_snapshot };
                 ("ALTER DOMAIN", Vec::from_iter(domain::alter(place, pending, alter).await?))
             }
         };
-        self.notices.extend(notices);
+        self.outbox.add_notices(notices);
         Ok(tag)
     }
 
@@ -776,7 +577,7 @@ impl Session {
     }
 
     /// Runs DDL for views, types, functions and the like, adding its catalog changes to `pending`.
-    async fn define(&mut self, pending: &mut PendingDdl, sql: &str, tag: &str) -> SqlResult<()> {
+    async fn define_object(&mut self, pending: &mut PendingDdl, sql: &str, tag: &str) -> SqlResult<()> {
         let schema = self.temporary_schema();
         let temporary = pg::objects::temporary_relation(sql, &schema).map_err(|error| SqlError::located(error, sql))?;
         let all: Vec<String> = pending.catalog.searched().schemas().map(str::to_owned).collect();
@@ -799,9 +600,9 @@ impl Session {
             self.check_routine_settings(sql, check_bodies && makes)?;
         }
         let schemas = pending.catalog.searched().with_builtins(schemas);
-        let facts = pg::SessionSnapshot { schemas, check_bodies, ..self.facts() };
+        let session_snapshot = pg::SessionSnapshot { schemas, check_bodies, ..self.session_snapshot() };
         let sql = temporary.as_deref().unwrap_or(sql);
-        let mut defined = object::define(&self.gateway, pending, sql, &facts).await;
+        let mut defined = object::define(&self.gateway, pending, sql, &session_snapshot).await;
         let unknown = matches!(&defined, Err(error) if error.sqlstate == SqlState::UNDEFINED_TABLE);
         // A view over temporary tables becomes temporary too.
         if unknown
@@ -809,12 +610,13 @@ impl Session {
             && temporary.is_none()
             && let Some((sql, notice)) = pg::objects::view_of_temporary(sql, &schema)?
             && let Ok(notices) =
-                object::define(&self.gateway, pending, &sql, &pg::SessionSnapshot { schemas: all, ..facts }).await
+                object::define(&self.gateway, pending, &sql, &pg::SessionSnapshot { schemas: all, ..session_snapshot })
+                    .await
         {
             let notice = SqlError::notice(Severity::Notice, SqlState::SUCCESS, notice);
             defined = Ok(std::iter::once(notice).chain(notices).collect());
         }
-        self.notices.extend(defined?);
+        self.outbox.add_notices(defined?);
         self.has_temporary |= pending.changes.put_objects.iter().any(|object| object.schema == schema);
         Ok(())
     }
@@ -834,10 +636,10 @@ impl Session {
             _ => None,
         };
         if schema.is_some_and(|schema| schema == self.temporary_schema()) {
-            self.check_unrestricted("create temporary table")?;
+            self.settings.check_unrestricted("create temporary table")?;
             self.has_temporary = true;
         }
-        let (gateway, facts) = (&Arc::clone(&self.gateway), Arc::clone(&pending.session_snapshot));
+        let (gateway, session_snapshot) = (&Arc::clone(&self.gateway), Arc::clone(&pending.session_snapshot));
         let counters = Arc::clone(&self.transaction.cumulative.counters);
         let evaluator = match statement {
             Ddl::CreateIndex(create) if let Ok(table) = pending.catalog.relation(&create.table) => {
@@ -847,7 +649,7 @@ impl Session {
         };
         let before_scan = |table: u32| evaluator.before_scan(table);
         let transaction = &DdlTransaction { evaluator: &evaluator, before_scan: &before_scan, ..transaction };
-        let place = partition::DdlScope { gateway, transaction, session_snapshot: &facts };
+        let place = partition::DdlScope { gateway, transaction, session_snapshot: &session_snapshot };
         match statement {
             Ddl::CreateTable(create) => Box::pin(partition::create(place, pending, create, earlier)).await,
             Ddl::CreateSequence(create) => sequence::create(gateway, pending, create).await.map(Vec::from_iter),
@@ -871,40 +673,4 @@ impl Session {
                 .map(|()| Vec::new()),
         }
     }
-}
-
-/// Returns an isolation level's name as the settings spell it.
-fn level_name(level: &TransactionIsolationLevel) -> &'static str {
-    match level {
-        TransactionIsolationLevel::ReadUncommitted => "read uncommitted",
-        TransactionIsolationLevel::ReadCommitted => "read committed",
-        TransactionIsolationLevel::RepeatableRead | TransactionIsolationLevel::Snapshot => "repeatable read",
-        TransactionIsolationLevel::Serializable => "serializable",
-    }
-}
-
-/// Returns the result columns of a SHOW statement; `None` for any other statement.
-pub(crate) fn command_fields(statement: &Statement, settings: &Settings) -> Option<Arc<[Field]>> {
-    match statement {
-        Statement::ShowVariable { variable } => {
-            let name = show_name(variable);
-            if name.eq_ignore_ascii_case("all") {
-                return Some(Arc::new(
-                    ["name", "setting", "description"].map(|name| Field::computed(name, PgType::Text)),
-                ));
-            }
-            Some(Arc::new([Field::computed(settings.spelling(name), PgType::Text)]))
-        }
-        _ => None,
-    }
-}
-
-/// Returns the name of the setting that a SHOW statement asks for.
-fn show_name(variable: &[Ident]) -> &str {
-    variable.first().map_or("", |name| name.value.as_str())
-}
-
-/// Returns error 0A000 for a statement that is not implemented.
-fn unsupported(statement: &Statement) -> SqlError {
-    SqlError::unsupported(syntax::parse::shown(statement))
 }

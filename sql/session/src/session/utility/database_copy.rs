@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use crate::session::node::SqlNode;
 use catalog::{
     CatalogSnapshot,
     error::{SqlError, SqlResult, SqlState},
@@ -18,7 +17,7 @@ use pg::DatabaseStatement;
 use proto::KeyRange;
 
 use super::command::SchemaStatement;
-use crate::session::{LocalSession, Session};
+use crate::session::{LocalSession, Session, node::SqlNode};
 
 /// Reads the catalog of all databases from a backup.
 async fn catalog_in(backup: &mut dyn RecordSource) -> SqlResult<CatalogSnapshot> {
@@ -58,9 +57,9 @@ impl Session {
         }
         let all = catalog_in(&mut *backup).await?;
         let database = all.database(&database).map_err(|error| {
-            let known = Vec::from_iter(all.databases().map(|known| known.name)).join(", ");
+            let names = Vec::from_iter(all.databases().map(|database| database.name)).join(", ");
             let message = format!("the backup has no database \"{database}\"");
-            error.with_message(message).with_detail(format!("Its databases are: {known}."))
+            error.with_message(message).with_detail(format!("Its databases are: {names}."))
         })?;
         self.catalog.held().await?;
         self.begin_statement("flaredb restore")?;

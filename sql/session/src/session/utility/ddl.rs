@@ -1,4 +1,4 @@
-//! Dispatches DDL and other utility statements to their implementations, by the node type of their parse tree.
+//! Runs DDL for tables, publications and event triggers, and LOCK TABLE.
 
 use std::sync::Arc;
 
@@ -8,86 +8,20 @@ use catalog::{
 };
 use ddl::table::{alter_table, definition};
 use futures::future::BoxFuture;
-use pg::{
-    access::AccessStatement,
-    ddl::{
-        AlterAction, AlterTable, ColumnValue, CreateTable, Ddl, DetachMode, EventTriggerStatement, Lock,
-        PublicationStatement, Utility,
-    },
-    domains::AlterDomain,
+use pg::ddl::{
+    AlterAction, AlterTable, ColumnValue, CreateTable, Ddl, DetachMode, EventTriggerStatement, Lock,
+    PublicationStatement,
 };
-use syntax::{Command, operator_chains};
+use syntax::Command;
 
-use super::{
-    ClassifiedStatement, UtilityStatement, command::SchemaStatement, materialized::CreateMaterializedView, shared,
-};
+use super::{ClassifiedStatement, UtilityStatement, command::SchemaStatement};
 use crate::session::{Session, protocol::portal::RunningStatement, settings::log_settings::LogClass};
 
 /// A parsed statement together with its SQL text.
 #[derive(Debug)]
-struct WithText<T> {
-    statement: T,
-    sql: String,
-}
-
-/// A statement that has valid syntax but cannot run, with its error. The error is raised only when the statement's turn
-/// comes, after the earlier statements of the same Query message have run.
-#[derive(Debug)]
-struct RejectedStatement(SqlError);
-
-/// Classifies the parsed statement `sql` of a session in `database`. Any error is deferred until the statement runs.
-pub(super) fn read(parsed: &pg::ParsedStatement, sql: &str, database: &str) -> ClassifiedStatement {
-    dispatch(parsed, sql, database)
-        .unwrap_or_else(|error| ClassifiedStatement::Utility(shared(RejectedStatement(error))))
-}
-
-fn dispatch(parsed: &pg::ParsedStatement, sql: &str, database: &str) -> SqlResult<ClassifiedStatement> {
-    type Reader = fn(&pg::ParsedStatement) -> pg::Result<Option<Arc<dyn UtilityStatement>>>;
-    const READERS: &[Reader] = &[
-        |parsed| Ok(pg::settings::SetStatement::of(parsed)?.map(shared)),
-        |parsed| Ok(pg::settings::FromCurrent::of(parsed).map(shared)),
-        |parsed| Ok(pg::ddl::DropOfNothing::of(parsed).map(shared)),
-        |parsed| Ok(pg::settings::TransactionModes::of(parsed).map(shared)),
-        |parsed| Ok(AccessStatement::of(parsed)?.map(shared)),
-        |parsed| Ok(AlterDomain::of(parsed)?.map(shared)),
-        |parsed| Ok(pg::DatabaseStatement::of(parsed)?.map(shared)),
-        |parsed| Ok(pg::RoleStatement::of(parsed)?.map(shared)),
-        |parsed| Ok(EventTriggerStatement::of(parsed)?.map(shared)),
-        |parsed| Ok(pg::ddl::SubscriptionStatement::of(parsed)?.map(shared)),
-    ];
-    let located = |error| SqlError::located(error, sql);
-    if let Some(own) = READERS.iter().find_map(|reader| reader(parsed).transpose()) {
-        return own.map(ClassifiedStatement::Utility).map_err(located);
-    }
-    if let Some(own) = PublicationStatement::of(parsed, database).map_err(located)? {
-        return Ok(ClassifiedStatement::Utility(shared(own)));
-    }
-    Ok(ClassifiedStatement::Utility(match Utility::of(parsed, database).map_err(located)? {
-        Some(Utility::Define(tag)) => return Ok(ClassifiedStatement::Command(Command::Define(tag))),
-        Some(Utility::CreateTableAs(create)) => {
-            return Ok(ClassifiedStatement::Command(Command::CreateAs(create.into())));
-        }
-        Some(Utility::Ddl(ddl)) => {
-            // Limit the length of operator chains (`a + b + …`) as for a query. The table's expressions, such as
-            // defaults, are later parsed by the same code as queries.
-            operator_chains::check_text(sql, 1)?;
-            shared(WithText { statement: *ddl, sql: sql.to_owned() })
-        }
-        Some(Utility::CreateMaterializedView(create)) => shared(CreateMaterializedView(*create)),
-        Some(Utility::Refresh(refresh)) => shared(refresh),
-        Some(Utility::Lock(statement)) => shared(WithText { statement, sql: sql.to_owned() }),
-        Some(Utility::SetConstraints(set)) => shared(set),
-        None => {
-            let verb = parsed.text().split_whitespace().next().unwrap_or_default();
-            return Err(SqlError::unsupported(format!("this form of {}", verb.to_uppercase())));
-        }
-    }))
-}
-
-impl UtilityStatement for RejectedStatement {
-    fn run<'a>(&'a self, _: &'a mut Session, _: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(async { Err(self.0.clone()) })
-    }
+pub(super) struct WithText<T> {
+    pub statement: T,
+    pub sql: String,
 }
 
 impl UtilityStatement for PublicationStatement {
@@ -106,7 +40,7 @@ impl UtilityStatement for pg::ddl::DropOfNothing {
     fn run<'a>(&'a self, session: &'a mut Session, _: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             let notices = ddl::drop::of_nothing(&session.snapshot(), self)?;
-            session.notices.extend(notices);
+            session.outbox.add_notices(notices);
             Ok(RunningStatement::done(self.tag))
         })
     }
@@ -118,10 +52,10 @@ impl UtilityStatement for pg::settings::FromCurrent {
     }
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            let settings = session.seen_settings()?;
+            let settings = session.settings_with_modes()?;
             let values = self.names.iter().map(|name| settings.show(name).map(str::to_owned));
             let sql = self.with_values(&values.collect::<SqlResult<Vec<_>>>()?);
-            match super::read(&sql, &session.facts().database)? {
+            match super::classify(&sql, &session.session_snapshot().database)? {
                 ClassifiedStatement::Utility(statement) => statement.run(session, single).await,
                 ClassifiedStatement::Command(Command::Define(tag)) => {
                     session.schema_change(SchemaStatement::Define(&sql, tag), single).await
@@ -164,9 +98,11 @@ impl UtilityStatement for WithText<Ddl> {
             }
             Ddl::AlterTable(alter) if matches!(alter.actions[..], [AlterAction::Attach(..)]) => Box::pin(async move {
                 // Only PostgreSQL's analyser knows the position of a mistake in the bound.
-                let (catalog, facts) = (session.snapshot(), session.facts());
+                let (catalog, session_snapshot) = (session.snapshot(), session.session_snapshot());
                 session.schema_change(change, single).await.map_err(|error| {
-                    mistake_in(sql, &catalog, &facts).filter(|found| found.message == error.message).unwrap_or(error)
+                    located_analyzer_error(sql, &catalog, &session_snapshot)
+                        .filter(|found| found.message == error.message)
+                        .unwrap_or(error)
                 })
             }),
             _ => Box::pin(session.schema_change(change, single)),
@@ -183,8 +119,8 @@ impl Session {
         sql: &str,
         single: bool,
     ) -> SqlResult<RunningStatement> {
-        let (catalog, facts) = (self.snapshot(), self.facts());
-        let mistake = || mistake_in(sql, &catalog, &facts);
+        let (catalog, session_snapshot) = (self.snapshot(), self.session_snapshot());
+        let mistake = || located_analyzer_error(sql, &catalog, &session_snapshot);
         if create.columns.iter().any(|column| matches!(column.value, Some(ColumnValue::Generated(_)))) {
             let is_of_clause =
                 |error: &SqlError| matches!(error.sqlstate.0, "42601" | "42P10" | "42P17" | "42P20" | "42803");
@@ -221,9 +157,9 @@ impl Session {
             (Err(error), _) if !alter.if_exists => return Err(error),
             _ => return Ok(done),
         };
-        let waiter = self.begun().await?;
-        let (gateway, ask) = (Arc::clone(&self.gateway), self.ask(sql));
-        self.guard().run(gateway.users_ended(parent.id, &waiter, &ask)).await?;
+        let waiter = self.locking_txn().await?;
+        let (gateway, lock_request) = (Arc::clone(&self.gateway), self.settings.lock_request(sql));
+        self.guard().run(gateway.users_ended(parent.id, &waiter, &lock_request)).await?;
         self.rollback();
         let catalog = self.snapshot();
         let present_name = |kind: &str, table: &catalog::Table| match catalog.by_id(table.id) {
@@ -249,7 +185,7 @@ impl Session {
         let (mut indexes, mut comments) = (Vec::new(), Vec::new());
         for like in create.likes.iter().filter(|_| !(exists && create.if_not_exists)) {
             let copy = definition::of_like(&self.snapshot(), like, &name).map_err(|error| {
-                let found = mistake_in(sql, &self.snapshot(), &self.facts());
+                let found = located_analyzer_error(sql, &self.snapshot(), &self.session_snapshot());
                 found.filter(|found| found.message == error.message).unwrap_or(error)
             })?;
             let at = like.position + whole.columns.len() - create.columns.len();
@@ -277,14 +213,19 @@ impl Session {
     /// there is no schema to create the table in.
     pub(in crate::session) fn new_relation(&self, create: &CreateTable) -> SqlResult<(RelationName, bool)> {
         let catalog = self.snapshot();
-        let schema =
-            catalog.seen_from(self.searched(&catalog, true)).creation_schema(&create.name, create.temporary)?;
+        let schema = catalog
+            .seen_from(self.search_path_and_role(&catalog, true))
+            .creation_schema(&create.name, create.temporary)?;
         Ok((RelationName::qualified(&schema, &create.name.name), catalog.has_relation(&schema, &create.name.name)))
     }
 }
 
 /// Returns the error that PostgreSQL's analyser finds in CREATE TABLE or ALTER TABLE, if it has a position.
-fn mistake_in(sql: &str, catalog: &catalog::CatalogSnapshot, facts: &pg::SessionSnapshot) -> Option<SqlError> {
-    let error = catalog::analyzer_catalog::of(sql, catalog).ok()?.mistake_in_table(sql, facts)?;
+fn located_analyzer_error(
+    sql: &str,
+    catalog: &catalog::CatalogSnapshot,
+    session_snapshot: &pg::SessionSnapshot,
+) -> Option<SqlError> {
+    let error = catalog::analyzer_catalog::of(sql, catalog).ok()?.mistake_in_table(sql, session_snapshot)?;
     Some(SqlError::located(error, sql)).filter(|error| error.position.is_some())
 }

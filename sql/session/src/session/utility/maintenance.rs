@@ -13,7 +13,7 @@ use catalog::{
 };
 use ddl::{PendingDdl, constraint::foreign_key};
 use futures::future::BoxFuture;
-use gateway::table_locks::TableLockRequest;
+use gateway::{backend::Backend, table_locks::TableLockRequest};
 use pg::{
     ddl::{AlterAction, AlterTable, Ddl, Hint},
     maintenance::{Maintenance, MaintenanceTarget, RelationName},
@@ -23,20 +23,17 @@ use table::{
     statistics::{AnalyzeOptions, distribution::DEFAULT_TARGET, partitioned::store_row_counts},
 };
 
-use super::{UtilityStatement, command::SchemaStatement, shared};
+use super::{UtilityStatement, command::SchemaStatement};
 use crate::session::{
     Session,
     host::evaluator::SessionEvaluator,
-    protocol::portal::RunningStatement,
+    protocol::{outbox::Outbox, portal::RunningStatement},
     settings::{STATISTICS_TARGET, log_settings::LogClass},
+    transaction::table_locks,
 };
 
 const PG_CATALOG: &str = "pg_catalog";
 const CLUSTER: &str = "CLUSTER";
-
-pub(super) fn read(sql: &str, _: &str) -> SqlResult<Option<Arc<dyn UtilityStatement>>> {
-    Maintenance::parse(sql).map(|statement| Some(shared(statement))).map_err(|error| SqlError::located(error, sql))
-}
 
 impl UtilityStatement for Maintenance {
     fn log_class(&self) -> LogClass {
@@ -48,7 +45,7 @@ impl UtilityStatement for Maintenance {
 
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            self.alone.map_or(Ok(()), |what| session.check_top_level(what))?;
+            self.alone.map_or(Ok(()), |what| session.transaction.check_top_level(what, &session.backend))?;
             let (is_vacuum, was_in_vacuum) =
                 (matches!(self.tag, "VACUUM" | "ANALYZE"), session.transaction.routines.is_in_vacuum);
             if is_vacuum && was_in_vacuum {
@@ -56,12 +53,12 @@ impl UtilityStatement for Maintenance {
                 return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             }
             let catalog = session.snapshot();
-            self.kept.iter().try_for_each(|kept| check(&catalog, kept))?;
+            self.kept.iter().try_for_each(|target| check_target(&catalog, target))?;
             if let (CLUSTER, [target]) = (self.tag, &self.kept[..]) {
                 session.choose_cluster_index(target, self.index.as_deref()).await?;
             }
             for target in self.kept.iter().filter(|_| self.tag != CLUSTER) {
-                session.check_system_table(self, &target.table, &catalog);
+                check_system_table(&session.backend, &mut session.outbox, self, &target.table, &catalog);
             }
             session.transaction.routines.is_in_vacuum |= is_vacuum;
             let result = session.maintain_all(self, &catalog, single).await;
@@ -73,7 +70,7 @@ impl UtilityStatement for Maintenance {
 
 /// Returns the tables that a VACUUM, ANALYZE or CLUSTER works on: the named ones with their partitions, or all if none
 /// is named. The flag is true for a table that the statement names itself. The list has the named columns.
-fn tables<'a>(statement: &'a Maintenance, catalog: &CatalogSnapshot) -> Vec<(Table, bool, &'a [String])> {
+fn target_tables<'a>(statement: &'a Maintenance, catalog: &CatalogSnapshot) -> Vec<(Table, bool, &'a [String])> {
     if statement.kept.is_empty() {
         let is_meant = |table: &&Table| match statement.tag {
             "CHECKPOINT" => false,
@@ -113,18 +110,6 @@ impl Session {
         self.schema_change(SchemaStatement::Ddl(&alter, CLUSTER), false).await.map(drop)
     }
 
-    /// Warns if `name` is a system table that the user may not maintain.
-    fn check_system_table(&mut self, statement: &Maintenance, name: &RelationName, catalog: &CatalogSnapshot) {
-        let is_shared = pg::relations::SHARED_TABLES.contains(&name.1.as_str());
-        let is_allowed = catalog.is_superuser()
-            || (!is_shared && catalog.check_owner(&Securable::database(&self.backend.database)).is_ok());
-        if !is_allowed && schema_of(catalog, name).as_deref() == Some(PG_CATALOG) {
-            let who = if is_shared { "superuser" } else { "superuser or database owner" };
-            let message = format!("skipping \"{}\" --- only {who} can {} it", name.1, statement.tag.to_lowercase());
-            self.notices.push(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
-        }
-    }
-
     /// Runs VACUUM, ANALYZE or CLUSTER on each of its tables. With `single`, each has a transaction of its own.
     async fn maintain_all(
         &mut self,
@@ -133,8 +118,8 @@ impl Session {
         single: bool,
     ) -> SqlResult<()> {
         let (mut parents, mut partitioned) = (Vec::new(), Vec::new());
-        for (table, is_named, columns) in tables(statement, catalog) {
-            let is_analysed = self.maintain(statement, &table, is_named, columns).await?;
+        for (table, is_named, columns) in target_tables(statement, catalog) {
+            let is_analysed = self.maintain_table(statement, &table, is_named, columns).await?;
             partitioned.extend((is_analysed && table.family.partitioned_by.is_some()).then_some(table.id));
             if is_analysed && !table.family.children.is_empty() {
                 parents.push((table.id, columns));
@@ -155,7 +140,7 @@ impl Session {
 
     /// Runs VACUUM, ANALYZE or CLUSTER on one table. Skips the table if the user may not maintain it, if it was
     /// dropped, or if it is locked and the statement says SKIP_LOCKED. Returns whether it was analysed.
-    async fn maintain(
+    async fn maintain_table(
         &mut self,
         statement: &Maintenance,
         table: &Table,
@@ -169,23 +154,28 @@ impl Session {
             }
             if catalog.check_owner(&Securable::database(&self.backend.database)).is_err() {
                 let message = format!("skipping \"{name}\" --- only table or database owner can {verb} it");
-                self.notices.push(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
+                self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
                 return Ok(false);
             }
         }
         let rewrites = statement.full || statement.tag == CLUSTER;
         let mode = if rewrites { Mode::AccessExclusive } else { Mode::ShareUpdateExclusive };
-        let ask = TableLockRequest { wait: !statement.skip_locked, ..self.ask(statement.tag) };
-        self.check_current(statement.tag)?;
+        let lock_request =
+            TableLockRequest { wait: !statement.skip_locked, ..self.settings.lock_request(statement.tag) };
+        self.check_not_in_past(statement.tag)?;
         self.catalog.held().await?;
-        let locked = if self.is_own(table.id) { Ok(()) } else { self.lock_id((table.id, name), mode, &ask).await };
+        let locked = if table_locks::is_uncommitted(&self.catalog, table.id) {
+            Ok(())
+        } else {
+            self.lock_table_by_id(table.id, name, mode, &lock_request).await
+        };
         self.rebase();
         if rewrites && locked.is_ok() && self.snapshot().by_id(table.id).is_some_and(|now| now.shows_missing_values()) {
             self.change_descriptor(table.id, TableDescriptor::hide_missing_values)?;
         }
         let exists = self.snapshot().by_id(table.id).is_some();
         let (state, reason) = match locked {
-            Err(error) if !ask.wait && error.sqlstate == SqlState::LOCK_NOT_AVAILABLE => {
+            Err(error) if !lock_request.wait && error.sqlstate == SqlState::LOCK_NOT_AVAILABLE => {
                 (SqlState::LOCK_NOT_AVAILABLE, "lock not available")
             }
             Ok(()) if !exists => (SqlState::UNDEFINED_TABLE, "relation no longer exists"),
@@ -202,7 +192,7 @@ impl Session {
         };
         if is_named {
             let message = format!("skipping {verb} of \"{name}\" --- {reason}");
-            self.notices.push(SqlError::notice(Severity::Warning, state, message));
+            self.outbox.add_notice(SqlError::notice(Severity::Warning, state, message));
         }
         Ok(false)
     }
@@ -239,7 +229,7 @@ impl Session {
         let Some(mut new) = pending.catalog.by_id(id).map(|table| foreign_key::next(table)) else { return Ok(()) };
         change(&mut new);
         pending.put(Arc::new(new));
-        self.keep_changes(pending)
+        self.keep_schema_changes(pending)
     }
 
     /// Samples a table and its inheritance children. The caller handles partitions separately.
@@ -247,7 +237,7 @@ impl Session {
         let locks = |catalog: &CatalogSnapshot| {
             Vec::from_iter(catalog.visible_descendants(id).iter().map(|member| (member.id, Mode::AccessShare)))
         };
-        self.lock_for("ANALYZE", locks).await?;
+        self.lock_tables_for("ANALYZE", locks).await?;
         let (catalog, statistics) = (self.snapshot(), Arc::clone(self.gateway.statistics()));
         let options = self.analyze_options(columns)?;
         for table in catalog.visible_descendants(id) {
@@ -259,7 +249,7 @@ impl Session {
                     let result = guard.run(statistics.analyze(table, &options, of_indexes)).await;
                     result?
                 };
-                self.notices.extend(warnings);
+                self.outbox.add_notices(warnings);
             }
         }
         self.finish_analysis(id, columns).await
@@ -267,7 +257,10 @@ impl Session {
 }
 
 /// Fails with 42P01 or 42703 if a named table or column does not exist.
-fn check(catalog: &CatalogSnapshot, MaintenanceTarget { table: name, columns }: &MaintenanceTarget) -> SqlResult<()> {
+fn check_target(
+    catalog: &CatalogSnapshot,
+    MaintenanceTarget { table: name, columns }: &MaintenanceTarget,
+) -> SqlResult<()> {
     match catalog.resolve(name.0.as_deref(), &name.1) {
         Ok(table) => match columns.iter().find(|column| table.position(column).is_none()) {
             Some(column) => Err(SqlError::undefined_column(column, &table.name)),
@@ -288,4 +281,22 @@ fn schema_of(catalog: &CatalogSnapshot, (schema, name): &RelationName) -> Option
     let schemas: Vec<String> = schema.clone().map_or_else(|| searched.collect(), |schema| vec![schema]);
     let is_there = |schema: &String| catalog.has_relation(schema, name) || pg::relations::named(schema, name).is_some();
     schemas.into_iter().find(is_there)
+}
+
+/// Warns if `name` is a system table that the user may not maintain.
+fn check_system_table(
+    backend: &Backend,
+    outbox: &mut Outbox,
+    statement: &Maintenance,
+    name: &RelationName,
+    catalog: &CatalogSnapshot,
+) {
+    let is_shared = pg::relations::SHARED_TABLES.contains(&name.1.as_str());
+    let is_allowed =
+        catalog.is_superuser() || (!is_shared && catalog.check_owner(&Securable::database(&backend.database)).is_ok());
+    if !is_allowed && schema_of(catalog, name).as_deref() == Some(PG_CATALOG) {
+        let who = if is_shared { "superuser" } else { "superuser or database owner" };
+        let message = format!("skipping \"{}\" --- only {who} can {} it", name.1, statement.tag.to_lowercase());
+        outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
+    }
 }

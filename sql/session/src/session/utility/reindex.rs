@@ -21,7 +21,7 @@ use futures::future::BoxFuture;
 use pg::maintenance::{Reindex, ReindexScope};
 use table::{codec::IndexCodec, constraint::unique::all_distinct, write::Target};
 
-use super::{UtilityStatement, shared};
+use super::UtilityStatement;
 use crate::session::{
     Session, host::evaluator::SessionEvaluator, protocol::portal::RunningStatement, settings::log_settings::LogClass,
 };
@@ -30,10 +30,6 @@ const TAG: &str = "REINDEX";
 
 /// A table's id, and the ids of the indexes to rebuild. `None` means all indexes.
 type Selection = (u32, Option<Vec<u32>>);
-
-pub(super) fn read(sql: &str, _: &str) -> SqlResult<Option<Arc<dyn UtilityStatement>>> {
-    Reindex::parse(sql).map(|statement| Some(shared(statement))).map_err(|error| SqlError::located(error, sql))
-}
 
 impl UtilityStatement for Reindex {
     fn log_class(&self) -> LogClass {
@@ -46,9 +42,9 @@ impl UtilityStatement for Reindex {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             check_single(single || !self.concurrently, "CONCURRENTLY")?;
-            session.check_current(TAG)?;
+            session.check_not_in_past(TAG)?;
             session.catalog.held().await?;
-            for selection in session.selections(self, single)? {
+            for selection in session.indexes_to_rebuild(self, single)? {
                 session.reindex(&selection, self.concurrently).await?;
                 if single {
                     session.commit().await?;
@@ -76,8 +72,8 @@ fn named_table<'a>(catalog: &'a CatalogSnapshot, name: &pg::TableName, is_index:
         (Class::Index, true) => catalog.table_of_index(schema, &name.1),
         (Class::Table | Class::MaterializedView, false) => catalog.resolve(schema, &name.1).ok(),
         _ => {
-            let wanted = if is_index { "an index" } else { "a table or materialized view" };
-            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not {wanted}", name.1)));
+            let expected = if is_index { "an index" } else { "a table or materialized view" };
+            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not {expected}", name.1)));
         }
     };
     catalog.check_owner(&found).map(|()| table)
@@ -92,7 +88,7 @@ fn concurrently_on_system() -> SqlError {
 /// which the index is skipped, or fails with 0A000 for a named index of an exclusion constraint.
 fn skip_warning(table: &TableDescriptor, codec: &IndexCodec, is_named: bool) -> SqlResult<Option<SqlError>> {
     let index = &codec.descriptor;
-    let kind = match table.exclusions().any(|(own, _)| own.id == index.id) {
+    let kind = match table.exclusions().any(|(excluding, _)| excluding.id == index.id) {
         true if is_named => {
             let message = "concurrent index creation for exclusion constraints is not supported";
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
@@ -107,7 +103,7 @@ fn skip_warning(table: &TableDescriptor, codec: &IndexCodec, is_named: bool) -> 
 
 impl Session {
     /// Returns the indexes that a statement rebuilds, by table.
-    fn selections(&mut self, statement: &Reindex, single: bool) -> SqlResult<Vec<Selection>> {
+    fn indexes_to_rebuild(&mut self, statement: &Reindex, single: bool) -> SqlResult<Vec<Selection>> {
         let catalog = self.snapshot();
         let tables = catalog.tables().filter(|table| !catalog.is_other_temporary(table));
         let whole = |table: &Table| (table.id, None);
@@ -122,12 +118,12 @@ impl Session {
                 } else if table.relation_names().count() == 1 {
                     let what = if statement.concurrently { "that can be reindexed concurrently" } else { "to reindex" };
                     let message = format!("table \"{}\" has no indexes {what}", table.name);
-                    self.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
+                    self.outbox.add_notice(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
                 }
                 Ok(match table.index_id(&name.1).filter(|_| is_index) {
                     Some(index) => {
                         let tree = catalog::dependency::index_tree(&catalog, table, index);
-                        tree.into_iter().map(|(member, own)| (member, Some(vec![own]))).collect()
+                        tree.into_iter().map(|(member, member_index)| (member, Some(vec![member_index]))).collect()
                     }
                     None => catalog.with_partitions(table.id).into_iter().map(whole).collect(),
                 })
@@ -137,7 +133,11 @@ impl Session {
                 catalog.check_owner(&catalog.securable_schema(name)?)?;
                 if statement.concurrently && name == "pg_catalog" {
                     let message = "cannot reindex system catalogs concurrently, skipping all";
-                    self.notices.push(SqlError::notice(Severity::Warning, SqlState::FEATURE_NOT_SUPPORTED, message));
+                    self.outbox.add_notice(SqlError::notice(
+                        Severity::Warning,
+                        SqlState::FEATURE_NOT_SUPPORTED,
+                        message,
+                    ));
                 }
                 Ok(tables.filter(|table| table.schema == *name).map(whole).collect())
             }
@@ -167,7 +167,7 @@ impl Session {
             return self.schema_change(super::command::SchemaStatement::Ddl(&rebuild, TAG), false).await.map(drop);
         }
         let mode = if concurrently { Mode::ShareUpdateExclusive } else { Mode::Share };
-        self.lock_for(TAG, |_| vec![(*id, mode)]).await?;
+        self.lock_tables_for(TAG, |_| vec![(*id, mode)]).await?;
         let Some(table) = self.snapshot().by_id(*id).cloned() else { return Ok(()) };
         let (gateway, target) = (Arc::clone(&self.gateway), &Target::new(table));
         for index in &target.indexes {
@@ -175,14 +175,15 @@ impl Session {
                 Some(ids) if !ids.contains(&index.descriptor.id) => {}
                 _ if !concurrently => self.rebuild_in_transaction(target, index).await?,
                 _ if let Some(warning) = skip_warning(&target.table, index, indexes.is_some())? => {
-                    self.notices.push(warning)
+                    self.outbox.add_notice(warning)
                 }
                 _ => {
                     self.backend.begins_progress("REINDEX CONCURRENTLY", *id, index.descriptor.id);
-                    let (holder, ask) = (self.begun().await?, self.ask(TAG));
+                    let (holder, lock_request) = (self.locking_txn().await?, self.settings.lock_request(TAG));
                     let (guard, evaluator) = (self.guard(), &SessionEvaluator::for_indexes(self, &target.table));
-                    let built =
-                        guard.run(Rebuild { target, index, evaluator }.concurrently(&gateway, &holder, &ask)).await;
+                    let built = guard
+                        .run(Rebuild { target, index, evaluator }.concurrently(&gateway, &holder, &lock_request))
+                        .await;
                     if built.is_err() && !index.descriptor.public {
                         abandon_build(&gateway, *id, index.descriptor.id).await;
                     }
@@ -215,7 +216,7 @@ impl Session {
         let (table, index) = (&target.table, &codec.descriptor);
         self.backend.begins_progress(TAG, table.id, index.id);
         let (reader, filling) = self.newest_reader(&[table.id]).await?;
-        let locking = Some(self.locking(TAG)?).filter(|_| !reader.is_unpublished(table.storage_id));
+        let locking = Some(self.row_locking(TAG)?).filter(|_| !reader.is_unpublished(table.storage_id));
         let txn = reader.txn(table.storage_id);
         let (guard, evaluator) = (self.guard(), &SessionEvaluator::for_indexes(self, &target.table));
         guard.run(Rebuild { target, index: codec, evaluator }.within(txn, locking.as_ref())).await?;

@@ -25,7 +25,7 @@ use replication::{
 };
 
 use super::command::SchemaStatement;
-use crate::session::{Session, protocol::portal::RunningStatement, utility::UtilityStatement};
+use crate::session::{Session, functions::origins, protocol::portal::RunningStatement, utility::UtilityStatement};
 
 /// How often DROP SUBSCRIPTION tries to take the origin, which a starting worker may get first.
 const TAKEOVER_ATTEMPTS: u32 = 20;
@@ -57,66 +57,78 @@ fn local_tables(catalog: &CatalogSnapshot, names: &[(String, String)]) -> SqlRes
 }
 
 impl Session {
+    /// Changes a subscription in the catalog, for its own worker. Asks the publisher for nothing. With `single` the
+    /// change is committed, and otherwise it joins the open transaction.
+    pub async fn alter_subscription(&mut self, statement: &SubscriptionStatement, single: bool) -> SqlResult<()> {
+        self.schema_change(SchemaStatement::Subscription(statement, None), single).await.map(drop)
+    }
+
     async fn subscription_statement(
         &mut self,
         statement: &SubscriptionStatement,
         single: bool,
     ) -> SqlResult<RunningStatement> {
-        self.admit_change(SchemaStatement::Subscription(statement, None)).await?;
+        self.admit_schema_change(SchemaStatement::Subscription(statement, None)).await?;
         let creates_slot = matches!(&statement.action, SubscriptionAction::Create { options, .. } if options.create_slot != Some(false));
         if creates_slot {
-            self.check_top_level("CREATE SUBSCRIPTION ... WITH (create_slot = true)")?;
+            self.transaction.check_top_level("CREATE SUBSCRIPTION ... WITH (create_slot = true)", &self.backend)?;
         }
         self.rebase();
         let object = match (changed(&self.snapshot(), statement), &statement.action) {
             (Err(error), SubscriptionAction::Drop { if_exists: true })
                 if error.sqlstate == SqlState::UNDEFINED_OBJECT =>
             {
-                self.notices.push(notice(Severity::Notice, format!("{}, skipping", error.message)));
+                self.outbox.add_notice(notice(Severity::Notice, format!("{}, skipping", error.message)));
                 return Ok(RunningStatement::done(statement.tag()));
             }
             (object, _) => object?,
         };
         self.gateway.check_cluster_version(&[Feature::LogicalReplication]).await?;
-        let own = object.subscription().cloned().unwrap_or_default();
-        self.check_subscription(statement, (object.id, &own)).await?;
-        if let (SubscriptionAction::Drop { .. }, Some(slot)) = (&statement.action, &own.slot_name) {
-            return self.drop_with_slot(statement, (object.id, &own, slot), single).await;
+        let subscription = object.subscription().cloned().unwrap_or_default();
+        self.check_subscription(statement, object.id, &subscription).await?;
+        if let (SubscriptionAction::Drop { .. }, Some(slot)) = (&statement.action, &subscription.slot_name) {
+            return self.drop_with_slot(statement, object.id, &subscription, slot, single).await;
         }
         if statement.fetches_tables().is_some() {
-            return self.change_with_tables(statement, &own, (creates_slot, single)).await;
+            return self.change_with_tables(statement, &subscription, creates_slot, single).await;
         }
         let done = self.schema_change(SchemaStatement::Subscription(statement, None), single).await?;
         if matches!(statement.action, SubscriptionAction::Create { .. }) {
             let message = "tables were not subscribed, you will have to run ALTER SUBSCRIPTION ... REFRESH PUBLICATION \
                            to subscribe the tables";
-            self.notices.push(notice(Severity::Warning, message));
+            self.outbox.add_notice(notice(Severity::Warning, message));
         }
         Ok(done)
     }
 
-    /// Makes the checks of a statement that the catalog alone cannot make. `own` is the subscription afterwards.
+    /// Makes the checks of a statement that the catalog alone cannot make. `subscription` is its result.
     async fn check_subscription(
         &mut self,
         statement: &SubscriptionStatement,
-        (id, own): (u32, &Subscription),
+        id: u32,
+        subscription: &Subscription,
     ) -> SqlResult<()> {
         match &statement.action {
             SubscriptionAction::Create { .. } | SubscriptionAction::SetConnection(_) => {
-                self.node.publishers().into_iter().try_for_each(|connector| connector.check(&own.connection))
+                self.node.publishers().into_iter().try_for_each(|connector| connector.check(&subscription.connection))
             }
-            SubscriptionAction::Refresh(_) => self.check_top_level("ALTER SUBSCRIPTION ... REFRESH"),
+            SubscriptionAction::Refresh(_) => {
+                self.transaction.check_top_level("ALTER SUBSCRIPTION ... REFRESH", &self.backend)
+            }
             SubscriptionAction::ChangePublications(..) if statement.fetches_tables().is_some() => {
-                self.check_top_level("ALTER SUBSCRIPTION with refresh")
+                self.transaction.check_top_level("ALTER SUBSCRIPTION with refresh", &self.backend)
             }
-            SubscriptionAction::Drop { .. } if own.slot_name.is_some() => self.check_top_level("DROP SUBSCRIPTION"),
+            SubscriptionAction::Drop { .. } if subscription.slot_name.is_some() => {
+                self.transaction.check_top_level("DROP SUBSCRIPTION", &self.backend)
+            }
             SubscriptionAction::Skip(_) if !self.snapshot().is_superuser() => {
                 Err(denied("must be superuser to skip transaction"))
             }
             SubscriptionAction::Skip(Some(_)) => {
                 let client = self.gateway.client().clone();
                 let Some(origin) = origin::find(&client.begin().await?, &origin_name(id)).await? else { return Ok(()) };
-                let (skipped, applied) = (Lsn(own.skip_lsn), Lsn(origin.newest_progress(&client).await?.remote_lsn));
+                let (skipped, applied) =
+                    (Lsn(subscription.skip_lsn), Lsn(origin.newest_progress(&client).await?.remote_lsn));
                 let message = format!("skip WAL location (LSN {skipped}) must be greater than origin LSN {applied}");
                 if skipped < applied { Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)) } else { Ok(()) }
             }
@@ -124,31 +136,33 @@ impl Session {
         }
     }
 
-    async fn connect_publisher(&mut self, name: &str, own: &Subscription) -> SqlResult<Publisher> {
+    async fn connect_publisher(&mut self, name: &str, subscription: &Subscription) -> SqlResult<Publisher> {
         let (connector, guard) = (self.node.publishers().cloned(), self.guard());
-        guard.run(Publisher::connect(connector.as_deref(), &own.connection, name)).await
+        guard.run(Publisher::connect(connector.as_deref(), &subscription.connection, name)).await
     }
 
     /// Runs a statement that asks the publisher for its tables, and that may create the subscription's slot.
     async fn change_with_tables(
         &mut self,
         statement: &SubscriptionStatement,
-        own: &Subscription,
-        (creates_slot, single): (bool, bool),
+        subscription: &Subscription,
+        creates_slot: bool,
+        single: bool,
     ) -> SqlResult<RunningStatement> {
-        let (mut publisher, guard) = (self.connect_publisher(&statement.name, own).await?, self.guard());
-        let missing = guard.run(publisher.missing_publications(&own.publications)).await?;
+        let (mut publisher, guard) = (self.connect_publisher(&statement.name, subscription).await?, self.guard());
+        let missing = guard.run(publisher.missing_publications(&subscription.publications)).await?;
         if !missing.is_empty() && !matches!(statement.action, SubscriptionAction::Refresh(_)) {
             let (noun, verb) = if missing.len() == 1 { ("publication", "does") } else { ("publications", "do") };
             let message = format!("{noun} \"{}\" {verb} not exist on the publisher", missing.join("\", \""));
-            self.notices.push(SqlError::notice(Severity::Warning, SqlState::UNDEFINED_OBJECT, message));
+            self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::UNDEFINED_OBJECT, message));
         }
-        let names = guard.run(publisher.tables(&own.publications)).await?;
+        let names = guard.run(publisher.tables(&subscription.publications)).await?;
         let tables = local_tables(&self.snapshot(), &names)?;
-        let slot = own.slot_name.as_deref().filter(|_| creates_slot);
+        let slot = subscription.slot_name.as_deref().filter(|_| creates_slot);
         if let Some(slot) = slot {
             guard.run(publisher.create_slot(slot)).await?;
-            self.notices.push(notice(Severity::Notice, format!("created replication slot \"{slot}\" on publisher")));
+            self.outbox
+                .add_notice(notice(Severity::Notice, format!("created replication slot \"{slot}\" on publisher")));
         }
         let done = self.schema_change(SchemaStatement::Subscription(statement, Some(&tables)), single).await;
         if let (Err(error), Some(slot)) = (&done, slot)
@@ -156,7 +170,7 @@ impl Session {
             && let Err(error) = guard.run(publisher.drop_slot(slot)).await
         {
             let message = format!("replication slot \"{slot}\" is left on the publisher: {}", error.message);
-            self.notices.push(notice(Severity::Warning, message));
+            self.outbox.add_notice(notice(Severity::Warning, message));
         }
         done
     }
@@ -165,10 +179,12 @@ impl Session {
     async fn drop_with_slot(
         &mut self,
         statement: &SubscriptionStatement,
-        (id, own, slot): (u32, &Subscription, &str),
+        id: u32,
+        subscription: &Subscription,
+        slot: &str,
         single: bool,
     ) -> SqlResult<RunningStatement> {
-        let mut publisher = self.connect_publisher(&statement.name, own).await.map_err(|error| {
+        let mut publisher = self.connect_publisher(&statement.name, subscription).await.map_err(|error| {
             let cause = error.message.trim_start_matches("could not connect to the publisher: ");
             let message =
                 format!("could not connect to publisher when attempting to drop replication slot \"{slot}\": {cause}");
@@ -177,7 +193,7 @@ impl Session {
                  SET (slot_name = NONE) to disassociate it from the slot.",
             )
         })?;
-        let (client, holder, guard) = (self.gateway.client().clone(), self.holder(), self.guard());
+        let (client, holder, guard) = (self.gateway.client().clone(), self.origin_holder(), self.guard());
         let origin = origin::find(&client.begin().await?, &origin_name(id)).await?;
         let dropped = async {
             if let Some(origin) = &origin {
@@ -187,8 +203,8 @@ impl Session {
         };
         let done = match guard.run(Box::pin(dropped)).await {
             Ok(()) => {
-                self.notices
-                    .push(notice(Severity::Notice, format!("dropped replication slot \"{slot}\" on publisher")));
+                self.outbox
+                    .add_notice(notice(Severity::Notice, format!("dropped replication slot \"{slot}\" on publisher")));
                 self.schema_change(SchemaStatement::Subscription(statement, None), single).await
             }
             Err(error) => Err(error),
@@ -232,7 +248,7 @@ impl Session {
 
     /// Implements `pg_stat_reset_subscription_stats`, for which NULL means all subscriptions.
     pub(crate) async fn reset_subscription_statistics(&mut self, oid: Option<&Datum>) -> SqlResult<()> {
-        self.check_execute(RESET_STATISTICS)?;
+        origins::check_execute(&self.snapshot(), RESET_STATISTICS)?;
         let oid = oid.and_then(Datum::as_i64);
         if oid == Some(0) {
             return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, "invalid subscription OID 0"));

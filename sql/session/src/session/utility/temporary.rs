@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::session::node::SqlNode;
 use catalog::{
     Address, Table,
     descriptor::TEMPORARY,
@@ -17,7 +16,7 @@ use pg::ddl::{Ddl, TableTarget, Truncate};
 use proto::wire::StoreState;
 
 use super::command::SchemaStatement;
-use crate::session::Session;
+use crate::session::{Session, node::SqlNode};
 
 impl Session {
     /// Empties and drops tables as their ON COMMIT says, in the transaction that is about to commit. No trigger fires.
@@ -40,9 +39,10 @@ impl Session {
             emptied.clear();
         }
         if !dropped.is_empty() {
-            let (request, notices) = (cascading(dropped.iter().map(|table| table.address())), self.notices.len());
+            let (request, notices) =
+                (cascading_drop(dropped.iter().map(|table| table.address())), self.outbox.notice_count());
             self.change_schema(SchemaStatement::Drop(&request), false).await?;
-            self.notices.truncate(notices);
+            self.outbox.truncate_notices(notices);
         }
         let now = self.snapshot();
         let left = Vec::from_iter(emptied.iter().filter_map(|table| now.by_id(table.id)));
@@ -66,7 +66,7 @@ impl Session {
         // Truncate as the superuser, because the tables may belong to different roles that the session has acted as.
         let depth = self.enter_frame(&[], Some(POSTGRES_OID))?;
         let changed = self.change_schema(SchemaStatement::Ddl(&statement, "ON COMMIT DELETE ROWS"), false).await;
-        self.leave_frames(depth);
+        self.settings.leave_frames(depth);
         changed.map(drop)
     }
 
@@ -74,16 +74,18 @@ impl Session {
     pub(crate) async fn drop_temporary(&mut self) {
         if self.has_temporary {
             // In a transaction block `has_temporary` stays set, because a ROLLBACK would bring the tables back.
-            self.has_temporary = self.in_block();
+            self.has_temporary = self.transaction.in_block();
             self.empty_schema(&self.temporary_schema()).await;
         }
     }
 
     async fn empty_schema(&mut self, schema: &str) {
-        let (catalog, single) = (self.snapshot(), !self.in_block());
+        let (catalog, single) = (self.snapshot(), !self.transaction.in_block());
         let members = catalog.members_of(schema).into_iter();
-        let (request, notices) =
-            (cascading(members.flat_map(|id| catalog.addresses(id).unwrap_or_default())), self.notices.len());
+        let (request, notices) = (
+            cascading_drop(members.flat_map(|id| catalog.addresses(id).unwrap_or_default())),
+            self.outbox.notice_count(),
+        );
         if request.named.is_empty() {
             return;
         }
@@ -92,7 +94,7 @@ impl Session {
             tracing::warn!(schema, %error, "temporary objects could not be dropped");
         }
         self.transaction.open().into_iter().for_each(|open| open.read_only = was_read_only);
-        self.notices.truncate(notices);
+        self.outbox.truncate_notices(notices);
     }
 }
 
@@ -133,6 +135,6 @@ fn gateway_of(schema: &str) -> Option<u64> {
     schema.strip_prefix(TEMPORARY)?.split('_').next()?.parse().ok()
 }
 
-fn cascading(named: impl Iterator<Item = Address>) -> Request {
+fn cascading_drop(named: impl Iterator<Item = Address>) -> Request {
     Request { named: named.collect(), cascade: true, ..Request::default() }
 }

@@ -20,8 +20,8 @@ impl Session {
             database: self.backend.database.id,
             spill: self.gateway.spill_space(&self.backend),
         };
-        let (format, facts) = (self.settings.format.clone(), Arc::new(self.facts()));
-        let settings = OutputSettings { format, session_snapshot: facts, encoding: self.client_encoding() };
+        let (format, session_snapshot) = (self.settings.format.clone(), Arc::new(self.session_snapshot()));
+        let settings = OutputSettings { format, session_snapshot, encoding: self.client_encoding() };
         Box::pin(Decoder::new(source, start, options, settings)).await
     }
 }
@@ -108,7 +108,7 @@ impl SessionHost<'_> {
     pub(crate) fn slot_changes(&self, function: &str, arguments: &[Value]) -> SqlResult<Rows> {
         note_observation();
         let (request, mut session) = (ChangesRequest::new(arguments)?, self.session.borrow_mut());
-        let mut slot = self.guard.block_on(Box::pin(session.acquire_slot(request.slot)))??;
+        let mut slot = self.guard.block_on(Box::pin(session.slots().acquire_slot(request.slot)))??;
         let options = OutputOptions::parse(&request.options)?;
         if !function.ends_with("_binary_changes") {
             let message = format!(

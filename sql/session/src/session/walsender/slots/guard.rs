@@ -18,15 +18,15 @@ use kv::Instant;
 use parking_lot::Mutex;
 use proto::{Timestamp, wire::SenderStatus};
 use replication::{
-    Lsn, OutputOptions, slots,
+    Lsn, OutputOptions,
     slots::{
+        self,
         maintenance::GRACE,
         record::{ChangeSelection, Slot, age, idle_position},
     },
 };
 
-use super::{check_valid, in_use};
-use crate::session::Session;
+use super::{SlotAccess, check_valid, in_use};
 
 /// How often a reader checks that its slot is still valid and its own.
 const VERIFY_PAUSE: Duration = Duration::from_secs(2);
@@ -77,9 +77,9 @@ struct AcquisitionState {
 }
 
 impl SlotGuard {
-    pub(super) fn new(session: &Session, slot: Slot, claim: SlotClaim) -> SlotGuard {
-        let (config, catalog) = (session.gateway.config().clone(), Arc::clone(&session.catalog));
-        let (backend, verified) = (Arc::clone(&session.backend), config.clock.now());
+    pub(super) fn new(access: &SlotAccess, slot: Slot, claim: SlotClaim) -> SlotGuard {
+        let (config, catalog) = (access.gateway.config().clone(), Arc::clone(&access.catalog));
+        let (backend, verified) = (Arc::clone(&access.backend), config.clock.now());
         let state = Mutex::new(AcquisitionState {
             confirmed: slot.start(),
             verified,
