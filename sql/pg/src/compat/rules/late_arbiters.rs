@@ -2,14 +2,15 @@
 //! infers the index at definition, but PostgreSQL only when the write is planned. pg_dump relies on that: it creates
 //! functions before keys and indexes.
 
+use rupg_analyze::Env;
 use rupg_catalog::Catalog;
 use rupg_sql::nodes::{IndexStmt, Node};
 
-use crate::{oids::OWNER, parse::collate::parts, runtime::Runtime};
+use crate::{oids::OWNER, parse::collate::parts};
 
 /// Adds to `catalog`, a copy that is used only for analysis, a unique index for each ON CONFLICT of `definition`, whose
 /// text is `text`. A clause that describes no valid index is left for the analysis to report.
-pub(crate) fn assume(catalog: &mut Catalog, definition: &Node, text: &str, runtime: &Runtime<'_>) {
+pub(crate) fn assume(catalog: &mut Catalog, definition: &Node, text: &str, env: &dyn Env) {
     let mut definition = definition.clone();
     let mut pending = vec![&mut definition];
     while let Some(node) = pending.pop() {
@@ -24,7 +25,7 @@ pub(crate) fn assume(catalog: &mut Catalog, definition: &Node, text: &str, runti
                 unique: true,
                 ..IndexStmt::default()
             }));
-            drop(rupg_analyze::define(&index, text, runtime, catalog, OWNER));
+            drop(rupg_analyze::define(&index, text, env, catalog, OWNER));
         }
         parts(node, &mut pending);
     }
