@@ -81,7 +81,7 @@ fn ranges_are_deleted(engine: &dyn Engine) {
     write(engine, vec![put("a", "1"), put("b", "1"), put("c", "1"), put("d", "1")]);
     write(engine, vec![range("b", "d"), put("c", "2")]);
     assert_eq!(keys(&mut *engine.snapshot().cursor(Cf::Data, b"", b"")), ["a", "c", "d"]);
-    write(engine, vec![range("c", "")]);
+    write(engine, vec![put("e", "1"), range("c", "")]);
     assert_eq!(keys(&mut *engine.snapshot().cursor(Cf::Data, b"", b"")), ["a"]);
     write(engine, vec![range("", "")]);
     assert!(keys(&mut *engine.snapshot().cursor(Cf::Data, b"", b"")).is_empty());

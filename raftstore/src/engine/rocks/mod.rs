@@ -324,6 +324,31 @@ fn family(db: &DB, cf: Cf) -> Result<&ColumnFamily, EngineError> {
     db.cf_handle(name).ok_or_else(|| EngineError::Corrupt(format!("column family {name} is missing")))
 }
 
+/// Returns the keys of a range that holds little data; `None` for a larger range, or if it cannot be read.
+///
+/// Such a range is deleted key by key. RocksDB keeps each range tombstone in memory, outside of its caches, until a
+/// compaction drops it. Every dropped temporary table would leave two.
+fn few_keys(db: &DB, family: &ColumnFamily, range: &std::ops::Range<&[u8]>) -> Option<Vec<Vec<u8>>> {
+    const KEYS_MAX: usize = 256;
+    const BYTES_MAX: usize = 256 << 10;
+    let mut options = ReadOptions::default();
+    options.set_total_order_seek(true);
+    options.set_iterate_upper_bound(range.end);
+    options.set_max_skippable_internal_keys(KEYS_MAX as u64);
+    options.fill_cache(false);
+    let (mut iterator, mut keys, mut bytes) = (db.raw_iterator_cf_opt(family, options), Vec::new(), 0);
+    iterator.seek(range.start);
+    while let Some((key, value)) = iterator.item() {
+        bytes += key.len() + value.len();
+        if keys.len() == KEYS_MAX || bytes > BYTES_MAX {
+            return None;
+        }
+        keys.push(key.to_vec());
+        iterator.next();
+    }
+    iterator.status().is_ok().then_some(keys)
+}
+
 impl Engine for RocksEngine {
     fn snapshot(&self) -> Arc<dyn Snapshot> {
         Arc::new(RocksSnapshot::new(self.db.clone(), self.damage.clone()))
@@ -332,14 +357,21 @@ impl Engine for RocksEngine {
     fn write(&self, batch: WriteBatch) -> Result<(), EngineError> {
         let mut writes = rocksdb::WriteBatch::default();
         let families = [self.family(Cf::Data)?, self.family(Cf::Lock)?, self.family(Cf::Meta)?];
-        for op in &batch.ops {
+        for (position, op) in batch.ops.iter().enumerate() {
             match op {
                 WriteOp::Put(cf, key, value) => writes.put_cf(families[*cf as usize], key, value),
                 WriteOp::Delete(cf, key) => writes.delete_cf(families[*cf as usize], key),
                 WriteOp::DeleteRange(cf, start, end) => {
-                    let end = end_key(end);
-                    if start.as_ref() < end {
-                        writes.delete_range_cf(families[*cf as usize], start.as_ref(), end);
+                    let (family, range) = (families[*cf as usize], start.as_ref()..end_key(end));
+                    let is_put_in_range = |op: &WriteOp| matches!(op, WriteOp::Put(put_cf, key, _) if put_cf == cf && range.contains(&key.as_ref()));
+                    if range.is_empty() {
+                        continue;
+                    }
+                    match few_keys(&self.db, family, &range)
+                        .filter(|_| !batch.ops[..position].iter().any(is_put_in_range))
+                    {
+                        Some(keys) => keys.iter().for_each(|key| writes.delete_cf(family, key)),
+                        None => writes.delete_range_cf(family, range.start, range.end),
                     }
                 }
             }
@@ -587,6 +619,23 @@ mod tests {
             directories.borrow_mut().push(directory);
             Arc::new(engine)
         });
+    }
+
+    #[test]
+    fn only_a_large_range_leaves_a_range_tombstone() {
+        for (count, tombstones) in [(0_u32, 0), (100, 0), (1000, 1)] {
+            let directory = tempfile::tempdir().unwrap();
+            let engine = RocksEngine::open(directory.path(), small()).unwrap();
+            let put = |number| WriteOp::Put(Cf::Data, format!("key {number:010}").into(), Bytes::new());
+            engine.write(WriteBatch { ops: (0..count).map(put).collect() }).unwrap();
+            engine.write(WriteBatch { ops: vec![WriteOp::DeleteRange(Cf::Data, "k".into(), "l".into())] }).unwrap();
+            assert!(!engine.snapshot().cursor(Cf::Data, b"", b"").seek_to_first().unwrap());
+            let property =
+                |name: &str| engine.db.property_int_value_cf(engine.family(Cf::Data).unwrap(), name).unwrap();
+            let point_deletions = property("rocksdb.num-deletes-active-mem-table").unwrap();
+            let entries = property("rocksdb.num-entries-active-mem-table").unwrap();
+            assert_eq!(entries - point_deletions - u64::from(count), tombstones, "{count} keys");
+        }
     }
 
     #[test]
