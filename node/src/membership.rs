@@ -244,7 +244,7 @@ impl Membership {
         })
     }
 
-    /// Probes the `--join` addresses, and those of `others` that are not this node's.
+    /// Probes the founders, and those addresses of `others` that are not this node's.
     pub(crate) async fn ask_all(&self, rpc: &dyn NodeRpc, clock: &dyn Clock, mut others: Vec<String>) -> ProbeResults {
         let (question, targets) = {
             let state = self.state.lock();

@@ -239,8 +239,9 @@ impl Node {
             self.drivers.spawn.spawn(Box::pin(links.run(peers, self.drivers.spawn.clone())));
         }
         let Drivers { rpc, clock, .. } = self.drivers.clone();
-        let (membership, book) = (self.membership.clone(), self.book.clone());
-        self.drivers.spawn.spawn(Box::pin(PdDiscovery { cluster, membership, book, pd: pd.clone(), rpc, clock }.run()));
+        let (join, membership, book) = (self.config.join.clone(), self.membership.clone(), self.book.clone());
+        let discovery = PdDiscovery { cluster, join, membership, book, pd: pd.clone(), rpc, clock };
+        self.drivers.spawn.spawn(Box::pin(discovery.run()));
         let store = match founded {
             FoundingOutcome::As(store) => {
                 let founded = Some(wire::ClusterVersion::at(record.cluster_version));

@@ -3,7 +3,7 @@
 //! A node learns of new stores from PD. One that joins, or was down while PD moved to a newer store, therefore cannot
 //! reach it. So while PD is silent, the node asks every peer that it knows for their stores and their candidates for PD.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use kv::Clock;
 use proto::{ClusterId, StoreId};
@@ -18,6 +18,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// The task that asks a node's peers where PD is.
 pub(crate) struct PdDiscovery {
     pub cluster: ClusterId,
+    /// The addresses of `--join`. All founders may be gone, so these may be the only peers that a new node knows.
+    pub join: Vec<String>,
     pub membership: Arc<Membership>,
     pub book: Arc<AddressBook>,
     pub pd: PdClient,
@@ -33,7 +35,8 @@ impl PdDiscovery {
             if self.pd.has_answered_within(SILENCE_MAX) {
                 continue;
             }
-            let addresses = self.book.stores().into_iter().filter_map(|store| self.book.address(store)).collect();
+            let stores = self.book.stores().into_iter().filter_map(|store| self.book.address(store));
+            let addresses = Vec::from_iter(BTreeSet::from_iter(stores.chain(self.join.iter().cloned())));
             let answers = self.membership.ask_all(&*self.rpc, &*self.clock, addresses).await;
             for answer in answers.into_iter().filter_map(|(_, answer)| answer.ok()) {
                 if answer.record.is_some_and(|record| record.cluster_id == self.cluster.0) {
