@@ -1,5 +1,5 @@
 //! Backup and restore, as run by the command line or by the node that has the cluster's schedule. The nodes export and
-//! ingest sorted runs of keys (`crate::cluster`). This module moves them between the nodes and the backup storage.
+//! ingest sorted runs of keys ([`cluster`]). The other modules move them between the nodes and the backup storage.
 //!
 //! ```text
 //!   nodes ── Export ──► take ──► storage: DIR, s3://, gs://, az:// ──► restore ── RestoreRows ──► nodes of a new cluster

@@ -1,4 +1,4 @@
-//! The names and columns of the views about the cluster and its sessions. The crate `session` fetches their rows when a
+//! The names and columns of the views about the cluster and its sessions. The crate `system` fetches their rows when a
 //! statement runs.
 
 use crate::types::PgType::{self, Bool, Int4, Int8, Text, TimestampTz};

@@ -19,13 +19,12 @@
 //! | [`dependency`] | dependencies between objects, for `pg_depend` and DROP |
 //! | [`access`] | owners and privileges |
 //! | [`publication`] | the tables that publications include, and the checks of their replica identity |
-//! | [`decoding_notes`] | what a transaction tells logical decoding beyond its row versions |
-//! | [`placement`] | the placement of tables' replicas and leaders |
+//! | [`store::decoding_notes`] | what a transaction tells logical decoding beyond its row versions |
+//! | [`snapshot::placement`] | the placement of tables' replicas and leaders |
 //! | [`analyzer_catalog`] | builds the analyser's catalog (`pg::AnalyzerCatalog`) for a statement |
-//! | [`system`] | `pg_catalog` as rows of a snapshot |
 //! | [`types`], [`error`] | the values that columns hold, and errors with their SQLSTATE |
 //!
-//! Not here: statements, sessions, rows of users' tables, DataFusion.
+//! Not here: statements, sessions, the rows of `pg_catalog` and of users' tables, DataFusion.
 
 pub mod access;
 pub mod aging_cache;

@@ -1,4 +1,4 @@
-//! Subscriptions in the catalog. Their workers, tables and positions are in the crate `session`.
+//! Subscriptions in the catalog. Their tables and positions are in the crate `replication`.
 
 use pg::ObjectKind;
 

@@ -15,6 +15,9 @@
 //!
 //! ROLLBACK TO restores the pending changes as of the savepoint, and releases the table locks taken since
 //! (`savepoint`).
+//!
+//! The folders are by subject: `table`, `index`, `constraint`, `partition`, `object` (views, types, functions and the
+//! like), `access`, `database` and `replication`. Nothing here knows a session.
 
 pub mod access;
 pub mod cluster_version;

@@ -9,7 +9,9 @@
 //! A [`Decoder`] keeps nothing but its place in time. It reads the commits of an interval from the stores' row
 //! versions, so any node can resume a stream at any position that garbage collection has not passed.
 //!
-//! Not here: slots, sessions, the replication protocol.
+//! [`slots`] has the records of replication slots, and [`subscription`] the stored state and the stream of subscriptions.
+//!
+//! Not here: sessions, the sender's side of the replication protocol, the workers of subscriptions.
 
 pub mod changes;
 mod decoder;

@@ -1,4 +1,18 @@
 //! Splits and parses a client's text into statements. Pure logic, without I/O.
+//!
+//! Queries and writes go to sqlparser first, because key plans are compiled from its tree. Everything else, and whatever
+//! sqlparser declines, is read by PostgreSQL's grammar in the crate `pg`. The result is a [`Command`].
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `split`, `parse` | the statements of a message, and the parser of each |
+//! | `operator_chains` | the limits that protect the parsers' stacks |
+//! | `normalise` | a statement's text without its constants, for the plan cache and the statistics |
+//! | `as_of`, `split_points`, `namespace_grant` | FlareDB's own syntax |
+//! | `copy`, `cursor`, `inner` | statements that hold another statement |
+//! | `scalar` | the expressions of key plans, and constant ones in DDL |
+//!
+//! Not here: names and types (`pg`), plans (`session`, `planner`).
 
 pub mod as_of;
 pub mod copy;

@@ -2,8 +2,15 @@
 //!
 //! The columns are defined in `pg::relations`. The rows are built at execution time from the statement's snapshot.
 //! Tables for features that FlareDB lacks, such as foreign tables, are empty, so that the queries of psql and drivers
-//! still work. The system views are PostgreSQL's own queries over these tables (in the crate `pg`). For some views of
-//! server state, the crate `session` supplies the rows instead.
+//! still work. The system views are PostgreSQL's own queries over these tables (in the crate `pg`). The crate `session`
+//! adds the tables about the reading session itself.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `relations`, `objects`, `access` | one file for each table whose rows follow from the snapshot |
+//! | `reader` | the tables that also need stored data, such as statistics and large objects |
+//! | `cluster` | the views of the cluster's state: regions, sessions, locks, jobs and replication |
+//! | `functions`, `object_address` | the functions that read the catalog |
 //!
 //! To add a table, write a file with a function `rows` and list it in `TABLES`.
 

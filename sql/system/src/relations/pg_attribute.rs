@@ -1,4 +1,4 @@
-//! `pg_attribute`: the columns of all relations. The crate `session` adds `attmissingval`, which is stored as a row.
+//! `pg_attribute`: the columns of all relations. `reader` adds `attmissingval`, which is stored as a row.
 
 use std::sync::LazyLock;
 
