@@ -111,11 +111,9 @@ pub async fn define(
     }
     check_transition_table(&pending.catalog, &parsed)?;
     authorize::definition(&pending.catalog, &defined, id, &names)?;
-    defined
-        .changed
-        .iter()
-        .chain([&id])
-        .try_for_each(|view| names.check_view_collations(*view, &before, session_snapshot))?;
+    for view in defined.changed.iter().chain([&id]) {
+        names.check_view_collations(*view, &before, session_snapshot)?;
+    }
     if let Some((schema, name)) = renamed_schema(&pending.catalog, &defined, &names) {
         return schema::rename(pending, &schema, &name).map(|()| Vec::new());
     }

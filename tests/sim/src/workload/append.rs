@@ -404,7 +404,8 @@ impl Workload<Client> for Append {
             let lives = self.notes.lock().lists.iter().map(|(generation, _)| generation + 1).max().unwrap_or_default();
             let lists: Vec<u64> = (0..lives * LISTS as u64).collect();
             let invoked_ns = nanos(&world);
-            let txn = client.begin().await.map_err(|error| error.to_string())?;
+            // At the workload's level, because the last commits may still be running.
+            let txn = self.begin(&client, &world).await.map_err(|error| error.to_string())?;
             let keys: Vec<Bytes> = lists.iter().map(|list| key(*list)).collect();
             let found = txn.get_many(&keys).await.map_err(|error| error.to_string())?;
             let operations =

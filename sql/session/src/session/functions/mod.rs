@@ -149,9 +149,8 @@ impl Session {
             "pg_sequence_last_value" => self.sequence_last_value(&arguments[0]).await,
             _ => match AdvisoryCall::named(name) {
                 Some(locking) => {
-                    let (backend, timeout) = (Arc::clone(&self.backend), self.settings.typed.lock_timeout);
-                    backend.advisory.set_timeout(timeout);
-                    locking.run(&backend, arguments).await
+                    self.backend.advisory.set_timeout(self.settings.typed.lock_timeout);
+                    locking.run(&self.backend, arguments).await
                 }
                 None => Err(SqlError::unsupported(format!("the function {name}"))),
             },

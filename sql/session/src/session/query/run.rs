@@ -168,7 +168,7 @@ impl Session {
                 },
                 PlanKind::Define(tag) => Box::pin(self.schema_change(SchemaStatement::Define(sql, tag), single)).await,
                 PlanKind::CreateAs(create) => {
-                    self.create_as(&create, &*portal.plan.param_types, &*portal.params, single).await
+                    self.create_as(&create, &portal.plan.param_types, &portal.params, single).await
                 }
 
                 PlanKind::Copy(copy) => self.start_copy(&copy, single).await,

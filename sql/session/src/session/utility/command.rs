@@ -407,7 +407,7 @@ impl Session {
         // Refuse ALTER TABLE up front if the table has deferred constraint checks pending. Otherwise a table rewrite
         // could fail with the wrong error, on duplicates that a deferred constraint temporarily allows.
         if let SchemaStatement::Ddl(ddl @ Ddl::AlterTable(_), _) = statement {
-            self.check_tables_not_in_use(Some(ddl), &*before, &pending, "ALTER TABLE").boxed().await?;
+            self.check_tables_not_in_use(Some(ddl), &before, &pending, "ALTER TABLE").boxed().await?;
         }
         let applied = self.apply_schema_change(&mut pending, statement, transaction).boxed().await;
         // A failed statement may already have registered a changed type, so restore the old type definitions.
@@ -422,7 +422,7 @@ impl Session {
         self.gateway.check_cluster_version(&features).boxed().await?;
         ddl::table::placement::check(&self.gateway, &before, &pending, self.backend.database.id).boxed().await?;
         let ddl = if let SchemaStatement::Ddl(ddl, _) = statement { Some(ddl) } else { None };
-        self.check_tables_not_in_use(ddl, &*before, &pending, tag).boxed().await?;
+        self.check_tables_not_in_use(ddl, &before, &pending, tag).boxed().await?;
         if !self.lock_records(&pending, tag).boxed().await? {
             return self.discard_schema_changes(pending, &before).map(|()| None);
         }

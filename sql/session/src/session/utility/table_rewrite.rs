@@ -180,7 +180,7 @@ impl Session {
         if rewrites.is_empty() {
             return Ok(None);
         }
-        self.check_tables_not_in_use(Some(&*ddl), &*catalog, &PendingDdl::new(&catalog), "ALTER TABLE").await?;
+        self.check_tables_not_in_use(Some(&*ddl), &catalog, &PendingDdl::new(&catalog), "ALTER TABLE").await?;
         Ok(Some((rewrites.into(), self.dry_run(statement).await?)))
     }
 
