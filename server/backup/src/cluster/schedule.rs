@@ -107,7 +107,7 @@ pub async fn check_backup_schedule(gateway: &Gateway, schedule: &BackupSchedule)
     store::check_no_restore(gateway.client()).await
 }
 
-/// Replaces the backup schedule by one that [`Gateway::check_backup_schedule`] has accepted, or removes it. The
+/// Replaces the backup schedule by one that [`check_backup_schedule`] has accepted, or removes it. The
 /// change log goes on without a gap if the location stays the same.
 ///
 /// The commit raises the catalog version. So gateways need not poll for a schedule while there is none.
@@ -148,7 +148,7 @@ pub async fn claim_backup_schedule(gateway: &Arc<Gateway>) -> SqlResult<Schedule
     Ok(ScheduleClaim::Granted(claim))
 }
 
-/// The outcome of [`Gateway::claim_backup_schedule`].
+/// The outcome of [`claim_backup_schedule`].
 pub enum ScheduleClaim {
     /// The cluster has no schedule.
     NoSchedule,

@@ -83,7 +83,7 @@ impl SessionThread {
         self.run(enter()).await
     }
 
-    /// Runs a future that uses a [`session::Session`], and moves it to a dedicated thread when it asks for one.
+    /// Runs a future that uses a `session::Session`, and moves it to a dedicated thread when it asks for one.
     ///
     /// If the returned future is dropped, a blocking wait on that thread fails, so that `future` can be dropped too.
     pub fn run<T: Send + 'static>(

@@ -12,7 +12,7 @@ use super::record::Slot;
 /// heartbeats, and about as long as its regions take to elect new leaders.
 const SILENCE_MS: u64 = 3_000;
 
-/// Returns whether PD has not heard from `store` for [`SILENCE_MS`].
+/// Returns whether PD has not heard from `store` for `SILENCE_MS`.
 pub async fn is_silent(client: &kv::Client, store: u64) -> SqlResult<bool> {
     let mut silent_stores = client.pd().stores().await?.into_iter().filter(|status| status.silent_ms > SILENCE_MS);
     Ok(silent_stores.any(|status| status.store.is_some_and(|record| record.id == store)))
@@ -32,7 +32,7 @@ pub enum Presence<'a> {
 #[derive(Default)]
 pub struct Sessions {
     answers: Vec<(StoreId, GatewayResponse)>,
-    /// The stores that PD has heard from within [`SILENCE_MS`].
+    /// The stores that PD has heard from within `SILENCE_MS`.
     live_stores: Vec<u64>,
 }
 
