@@ -9,8 +9,8 @@ mod verifier;
 libfuzzer_sys::fuzz_target!(|input: &str| {
     let _ = input.parse::<verifier::Verifier>();
     let address = [10, 0, 0, 1].into();
-    let applicant = rules::Applicant { user: "ann", database: "shop", address, tls: true, certificate: None };
+    let request = rules::LoginRequest { user: "ann", database: "shop", address, tls: true, certificate: None };
     for rule in rules::parse(input).unwrap_or_default() {
-        rule.matches(&applicant, |role| role == "staff");
+        rule.matches(&request, |role| role == "staff");
     }
 });
