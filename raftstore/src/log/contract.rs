@@ -14,6 +14,7 @@ pub(super) fn check(make: &dyn Fn() -> Arc<dyn LogEngine>) {
     a_cut_log_forgets_its_head(&*make());
     reads_are_bounded(&*make());
     a_restarted_log_forgets_everything(&*make());
+    a_vote_is_kept_without_a_log(&*make());
 }
 
 /// Builds a log entry with this index and term, and 100 bytes of dummy data.
@@ -57,6 +58,19 @@ fn state_is_loaded(log: &dyn LogEngine) {
     assert_eq!(state.last, Position { index: LogIndex(8), term: Term(7) });
     assert_eq!(state.hard_state.term, 7);
     assert_eq!(log.load(RegionId(2)).unwrap().unwrap().last.index, LogIndex(5), "regions are apart");
+}
+
+fn a_vote_is_kept_without_a_log(log: &dyn LogEngine) {
+    let write = |region, change| log.write(LogBatch { regions: vec![(RegionId(region), change)] }, true).unwrap();
+    let vote = HardState { term: 7, vote: 12, ..HardState::default() };
+    for region in 1..=3 {
+        write(region, RegionLog { hard_state: Some(vote.clone()), ..RegionLog::default() });
+    }
+    start(log, 2);
+    write(3, RegionLog { removed: true, ..RegionLog::default() });
+    log.sync().unwrap();
+    assert_eq!(log.load(RegionId(1)).unwrap(), None);
+    assert_eq!(log.hard_states_without_log().unwrap(), [(RegionId(1), vote)].into());
 }
 
 fn an_overlapping_append_replaces_the_tail(log: &dyn LogEngine) {

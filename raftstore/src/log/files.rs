@@ -1,7 +1,7 @@
 //! The on-disk Raft log, built on raft-engine. All regions share one sequence of files, and a batch costs one
 //! fdatasync.
 
-use std::{io::ErrorKind, panic::AssertUnwindSafe, path::Path, sync::Arc};
+use std::{collections::BTreeMap, io::ErrorKind, panic::AssertUnwindSafe, path::Path, sync::Arc};
 
 use proto::{LogIndex, RegionId, Term};
 use raft::eraftpb::{Entry, HardState};
@@ -178,6 +178,18 @@ impl LogEngine for FileLog {
             }
         };
         Ok(Some(LogState { hard_state, truncated, last }))
+    }
+
+    fn hard_states_without_log(&self) -> Result<BTreeMap<RegionId, HardState>, LogError> {
+        let mut hard_states = BTreeMap::new();
+        for region in self.engine.raft_groups().into_iter().map(RegionId) {
+            if self.truncated(region)?.is_none()
+                && let Some(hard_state) = self.engine.get_message(region.0, HARD_STATE).map_err(io)?
+            {
+                hard_states.insert(region, hard_state);
+            }
+        }
+        Ok(hard_states)
     }
 
     fn entries(

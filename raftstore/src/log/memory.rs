@@ -123,6 +123,12 @@ impl LogEngine for MemoryLog {
         Ok(begun.map(|log| LogState { hard_state: log.hard_state.clone(), truncated: log.truncated, last: log.last() }))
     }
 
+    fn hard_states_without_log(&self) -> Result<BTreeMap<RegionId, HardState>, LogError> {
+        let state = self.state.lock();
+        let uninitialised = state.now.iter().filter(|(_, log)| log.truncated == Position::default());
+        Ok(uninitialised.map(|(region, log)| (*region, log.hard_state.clone())).collect())
+    }
+
     fn entries(
         &self,
         region: RegionId,

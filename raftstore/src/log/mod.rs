@@ -9,6 +9,8 @@ mod file_system;
 pub mod files;
 pub mod memory;
 
+use std::collections::BTreeMap;
+
 use proto::{LogIndex, RegionId, Term};
 use raft::eraftpb::{Entry, HardState};
 
@@ -81,6 +83,8 @@ pub struct LogState {
 pub trait LogEngine: Send + Sync + 'static {
     /// Loads a region's log state; `None` if its log was never written.
     fn load(&self, region: RegionId) -> Result<Option<LogState>, LogError>;
+    /// Returns the hard states of the regions that have no log: the terms and votes of uninitialised replicas.
+    fn hard_states_without_log(&self) -> Result<BTreeMap<RegionId, HardState>, LogError>;
     /// Reads the entries `low..high` of a region's log and appends them to `into`. It stops at `max_bytes`, but reads
     /// at least one entry. Fails if an index is truncated or not written yet.
     fn entries(

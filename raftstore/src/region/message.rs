@@ -183,6 +183,11 @@ pub(crate) fn check_against_log(message: &Message, truncated: Position, last: u6
     }
 }
 
+/// Returns whether a message of this type requests a vote or a pre-vote.
+pub(crate) fn asks_for_vote(kind: MessageType) -> bool {
+    matches!(kind, MessageType::MsgRequestVote | MessageType::MsgRequestPreVote)
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

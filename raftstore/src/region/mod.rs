@@ -145,7 +145,7 @@ impl Replica {
         let truncation = Truncation::new(config.log, storage.truncated(), applied.index);
         let node = RawNode::new(&raft_config, storage, &crate::raft_logger::logger(region.id, peer))?;
         let seed = config.seed ^ region.id.0.rotate_left(32) ^ peer.id.0;
-        // The replica has never heard from a leader if it is still in a new region's initial term. An uninitialised
+        // The replica has never heard from a leader if it is still in a new region's initial term. A new uninitialised
         // replica, with term 0, counts too.
         let unled = node.raft.term <= INITIAL.term.0;
         let fresh = unled || config.has(Planted::VoteAfterRestart);
@@ -182,7 +182,8 @@ impl Replica {
         Ok(replica)
     }
 
-    /// Creates an empty replica in response to a leader's message. It learns its region from its first snapshot.
+    /// Creates an empty replica for a message of a leader or candidate. It learns its region from its first snapshot,
+    /// and may vote before that.
     pub(crate) fn uninitialised(
         config: Arc<StoreConfig>,
         id: RegionId,
@@ -212,6 +213,11 @@ impl Replica {
 
     pub(crate) fn region(&self) -> &Arc<Region> {
         &self.region
+    }
+
+    /// Returns the current term, vote and commit index, whether or not they are on disk yet.
+    pub(crate) fn hard_state(&self) -> raft::eraftpb::HardState {
+        self.node.raft.hard_state()
     }
 
     fn term(&self) -> Term {
@@ -301,11 +307,9 @@ impl Replica {
         message::check_against_log(&message, self.node.store().truncated(), self.node.raft.raft_log.last_index())?;
         let kind = message.get_msg_type();
         self.refuse_in_frame(&message)?;
-        let asks_for_vote = matches!(kind, MessageType::MsgRequestVote | MessageType::MsgRequestPreVote);
-        if asks_for_vote && (self.election.silent() || !self.is_initialised()) {
-            // Do not vote. A just-restarted replica may still back a leader's lease, and an uninitialised one has no
-            // log in which to record its vote.
-            debug!(region = self.region.id.0, from = from.id.0, "no vote without data, or right after the restart");
+        if message::asks_for_vote(kind) && self.election.silent() {
+            // A just-restarted replica may still back a leader's lease.
+            debug!(region = self.region.id.0, from = from.id.0, "no vote right after the restart");
             return Ok(());
         }
         let current = message.term == self.node.raft.term;
@@ -685,7 +689,7 @@ impl Replica {
             message: Bytes::from(bytes),
             replicated,
             sleeps: self.says_sleep(kind),
-            range: unheard.then(|| (&self.region.range).into()),
+            range: (unheard || message::asks_for_vote(kind)).then(|| (&self.region.range).into()),
             absorbed_index: if kind == MessageType::MsgHeartbeat { self.absorbed().index.0 } else { 0 },
             absorbed_term: if kind == MessageType::MsgHeartbeat { self.absorbed().term.0 } else { 0 },
             ..wire::RaftMessage::default()

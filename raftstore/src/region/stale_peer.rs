@@ -21,10 +21,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use proto::{Epoch, Peer, PeerId, Region, wire};
-use raft::{
-    StateRole,
-    eraftpb::{Message, MessageType},
-};
+use raft::{StateRole, eraftpb::Message};
 use tracing::debug;
 
 use super::{
@@ -98,10 +95,7 @@ impl Replica {
             conf_ver => conf_ver < self.region.epoch.conf_ver,
         };
         let stale = self.is_initialised() && self.region.peer(from.id).is_none() && behind;
-        let is_campaigning = || {
-            let kind = message::decode(envelope).map(|m| m.get_msg_type());
-            matches!(kind, Ok(MessageType::MsgRequestVote | MessageType::MsgRequestPreVote))
-        };
+        let is_campaigning = || message::decode(envelope).is_ok_and(|m| message::asks_for_vote(m.get_msg_type()));
         if stale && (envelope.asks || is_campaigning()) {
             debug!(region = self.region.id.0, from = from.id.0, "a replica that is no peer any more is told so");
             let answer = wire::RaftMessage {

@@ -70,7 +70,7 @@ pub fn bootstrap(
                 return Err(BootError::Damaged { region: region.id, why: "it has a log but no state".into() });
             }
             Some(_) => {}
-            None => first.regions.push((region.id, first_records())),
+            None => first.regions.push((region.id, first_records(None))),
         }
         let apply = ApplyState { applied: INITIAL, commit: INITIAL.index };
         state.ops.push(WriteOp::Put(Cf::Meta, keys::region_key(region.id), keys::encode_region(region)));
@@ -170,10 +170,11 @@ fn mend_logs(
     tombstones: &BTreeMap<RegionId, Tombstone>,
 ) -> Result<(), BootError> {
     let mut batch = LogBatch::default();
+    let votes = log.hard_states_without_log()?;
     for region in regions {
         if log.load(region.id)?.is_none() && apply_state(snapshot, region.id)?.is_some_and(|a| a.applied == INITIAL) {
             info!(region = region.id.0, "a region that was split off gets its log");
-            batch.regions.push((region.id, first_records()));
+            batch.regions.push((region.id, first_records(votes.get(&region.id))));
         }
     }
     for region in tombstones.keys().filter(|buried| !regions.iter().any(|r| r.id == **buried)) {

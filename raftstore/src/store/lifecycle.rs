@@ -2,8 +2,12 @@
 //!
 //! A replica is created in one of two ways:
 //! - By a split. It sends no messages and starts no log until the split is synced to disk.
-//! - By a leader's message to a peer that does not exist here yet, provided that no local replica overlaps its range.
-//!   Nothing is on disk until its first snapshot.
+//! - By the message of a leader or candidate to a peer that does not exist here yet, provided that no local replica
+//!   overlaps its range. Until its first snapshot, only its term and vote are on disk.
+//!
+//! Such an uninitialised replica votes. A store that missed a split, and then got the parent as a snapshot, is a voter
+//! of the new region without ever having had its data. If the region's leader is lost, the other voter needs that vote.
+//! The vote is safe, because the peer has acknowledged no entry.
 //!
 //! A replica is destroyed in one of two ways:
 //! - It is removed from its region, or replaced by a newer peer. It stops at once. After the pending apply tasks, its
@@ -55,13 +59,15 @@ pub(super) struct AbsentReplicas {
     /// The merged-away regions whose Raft logs can be deleted once the running state engine sync has made their merge
     /// durable.
     pub(super) syncing: Vec<RegionId>,
+    /// The terms and votes that uninitialised replicas had before the restart. A region's next replica inherits them.
+    votes: BTreeMap<RegionId, HardState>,
     /// Vote requests for regions whose split is not applied here yet, by region and sender, with their remaining ticks.
     waiting: BTreeMap<(RegionId, u64), (u32, wire::RaftMessage)>,
 }
 
 impl AbsentReplicas {
-    pub(super) fn new(tombstones: BTreeMap<RegionId, Tombstone>) -> Self {
-        AbsentReplicas { tombstones, ..AbsentReplicas::default() }
+    pub(super) fn new(tombstones: BTreeMap<RegionId, Tombstone>, votes: BTreeMap<RegionId, HardState>) -> Self {
+        AbsentReplicas { tombstones, votes, ..AbsentReplicas::default() }
     }
 
     /// Advances the expiry timers of the buffered vote requests by one tick, and drops the expired requests.
@@ -155,22 +161,22 @@ impl StoreCore {
             return debug!(region = region.0, peer = to.id.0, "a Raft message for a replica that was destroyed");
         }
         let Ok(message) = message::decode(&envelope) else { return };
-        match message.get_msg_type() {
-            MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
+        let kind = message.get_msg_type();
+        let asks_for_vote = message::asks_for_vote(kind);
+        if !asks_for_vote && !matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat) {
+            return;
+        }
+        let has_room = envelope.range.clone().is_some_and(|range| self.covered_by(&range.into(), &[]).is_none());
+        if !has_room {
+            if asks_for_vote {
                 self.absent.wait(region, message.from, self.config.election_ticks, envelope);
             }
-            MessageType::MsgAppend | MessageType::MsgHeartbeat => {
-                let Some(range) = envelope.range.clone() else { return };
-                if let Some(other) = self.covered_by(&range.into(), &[]) {
-                    return debug!(region = region.0, covered_by = other.0, "a new replica has to wait for room");
-                }
-                info!(store = self.config.store.0, region = region.0, peer = to.id.0, "a replica without data begins");
-                self.begin_uninitialised(region, to, from);
-                if let Some(replica) = self.replicas.get_mut(&region) {
-                    replica.receive(now, &envelope, out);
-                }
-            }
-            _ => {}
+            return debug!(region = region.0, "a new replica has to wait for room");
+        }
+        info!(store = self.config.store.0, region = region.0, peer = to.id.0, "a replica without data begins");
+        self.begin_uninitialised(region, to, from);
+        if let Some(replica) = self.replicas.get_mut(&region) {
+            replica.receive(now, &envelope, out);
         }
     }
 
@@ -185,7 +191,8 @@ impl StoreCore {
     }
 
     fn begin_uninitialised(&mut self, region: RegionId, to: Peer, from: Peer) {
-        let state = LogState::default();
+        let state =
+            LogState { hard_state: self.absent.votes.remove(&region).unwrap_or_default(), ..LogState::default() };
         let cache_bytes = cache_share(self.replicas.len());
         let nobody = ConfState::default();
         let storage = LogStorage::new(region, self.log.clone(), state, LogIndex(0), nobody, cache_bytes);
@@ -221,10 +228,14 @@ impl StoreCore {
     fn give_birth(&mut self, now: Instant, region: Arc<Region>, campaigns: bool, out: &mut Outbox) {
         let id = region.id;
         let peer = region.peer_on(self.config.store).expect("a region is born where it has a peer");
-        out.begin_log(id, first_records());
+        // An uninitialised replica may have come first, if the region's range has moved since this split.
+        let vote = self.replicas.get(&id).map(Replica::hard_state).or_else(|| self.absent.votes.remove(&id));
+        self.writes.forget(id);
+        out.begin_log(id, first_records(vote.as_ref()));
+        let log = LogState { hard_state: first_hard_state(vote.as_ref()), truncated: INITIAL, last: INITIAL };
         let conf_state = membership::conf_state(&region);
         let cache_bytes = cache_share(self.replicas.len());
-        let storage = LogStorage::new(id, self.log.clone(), first_log(), INITIAL.index, conf_state, cache_bytes);
+        let storage = LogStorage::new(id, self.log.clone(), log, INITIAL.index, conf_state, cache_bytes);
         let replica = Replica::new(self.config.clone(), region, peer, storage, INITIAL);
         let mut replica = replica.expect("the membership of a region is one for Raft");
         for envelope in self.absent.take_waiting(id) {
@@ -271,16 +282,15 @@ impl StoreCore {
     }
 }
 
-/// Returns the initial, empty log state of a region that a split has just created.
-fn first_log() -> LogState {
-    LogState { hard_state: first_hard_state(), truncated: INITIAL, last: INITIAL }
+/// Returns a new region's hard state. It keeps the term and `vote` of an earlier, uninitialised replica.
+fn first_hard_state(vote: Option<&HardState>) -> HardState {
+    let (term, vote) = vote.filter(|vote| vote.term > INITIAL.term.0).map_or((INITIAL.term.0, 0), |v| (v.term, v.vote));
+    HardState { term, vote, commit: INITIAL.index.0, ..HardState::default() }
 }
 
-fn first_hard_state() -> HardState {
-    HardState { term: INITIAL.term.0, commit: INITIAL.index.0, ..HardState::default() }
-}
-
-/// Returns the log write that creates a new region's empty log, replacing any earlier log of that region.
-pub(super) fn first_records() -> RegionLog {
-    RegionLog { hard_state: Some(first_hard_state()), truncated: Some(INITIAL), removed: true, ..RegionLog::default() }
+/// Returns the log write that creates a new region's empty log, replacing any earlier log of that region. `vote` is the
+/// hard state of an earlier, uninitialised replica.
+pub(super) fn first_records(vote: Option<&HardState>) -> RegionLog {
+    let hard_state = Some(first_hard_state(vote));
+    RegionLog { hard_state, truncated: Some(INITIAL), removed: true, ..RegionLog::default() }
 }

@@ -98,6 +98,7 @@ impl StoreCore {
         let now = clock.now();
         install::recover(&engine, &log)?;
         let (replicas, tombstones) = boot::replicas(&config, &*engine, &log)?;
+        let absent = AbsentReplicas::new(tombstones, log.hard_states_without_log()?);
         let seen = replicas.iter().map(|replica| replica.seen(now)).collect();
         let (handle, closer) = StoreHandle::new(config.clone(), engine, clock, seen);
         let replicas: BTreeMap<_, _> = replicas.into_iter().map(|r| (r.id(), r)).collect();
@@ -108,7 +109,7 @@ impl StoreCore {
             _closer: closer,
             log,
             replicas,
-            absent: AbsentReplicas::new(tombstones),
+            absent,
             writes: InFlightWrites::new(SlowScore::new(now, config.election_timeout())),
             last_tick: now,
             snapshots: Snapshots::default(),

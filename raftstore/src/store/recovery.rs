@@ -229,7 +229,7 @@ fn raise_term(log: &dyn LogEngine, region: RegionId, floor: Term, last: LogIndex
     let change = match log.load(region)? {
         Some(found) => RegionLog { hard_state: raised(&found), ..RegionLog::default() },
         None => {
-            let first = first_records();
+            let first = first_records(log.hard_states_without_log()?.get(&region));
             let born = LogState { hard_state: first.hard_state.clone().unwrap_or_default(), ..LogState::default() };
             RegionLog { hard_state: raised(&born), ..first }
         }

@@ -12,13 +12,6 @@ const SEEDS: u64 = 1;
 /// The maximum number of extra seeds that a suite runs while some event that it must cover has not occurred yet.
 const EXTRA_SEEDS_MAX: u64 = 30;
 
-/// The runs that show a fault of FlareDB, each with a part of its verdict. They must fail, so that the list cannot go stale.
-const KNOWN_FAILURES: &[(Kind, u64, &str)] = &[
-    // A voter that has missed a split has no replica of the new region, and cannot vote until a leader sends it one. If
-    // the leader's store is lost first, the region has no quorum. See docs/reference/fault-model.md.
-    (Kind::Damage, 1, "r18 has no replica on s1"),
-];
-
 /// The faults and region changes that a suite must cover.
 const FAULTS: &[&str] = &[
     "crashes",
@@ -58,13 +51,10 @@ fn suite_of(kind: Kind, seeds: u64, required: &[&'static str]) {
         }
         let replay = format!("./dev sim --seed {seed} --kind {kind:?}");
         let first = run(seed, kind, &Settings::default());
-        let known_failure = KNOWN_FAILURES.iter().find(|failure| (failure.0, failure.1) == (kind, seed));
-        match (&first.verdict, known_failure) {
-            (Ok(_), None) => coverage.merge(&first.coverage),
-            (Err(reason), Some((.., expected))) if reason.contains(expected) => println!("known failure: {reason}"),
-            (Err(reason), _) => panic!("seed {seed}: {reason}\n  replay: {replay}"),
-            (Ok(_), Some(_)) => panic!("seed {seed} passes: take it out of KNOWN_FAILURES"),
+        if let Err(reason) = &first.verdict {
+            panic!("seed {seed}: {reason}\n  replay: {replay}");
         }
+        coverage.merge(&first.coverage);
         if seed <= seeds {
             let second = run(seed, kind, &Settings::default());
             assert_eq!(first.hash, second.hash, "seed {seed} does not repeat\n  replay: {replay}");
