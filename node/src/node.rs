@@ -13,6 +13,7 @@ use kv::{Clock, Spawn, StoreScan};
 use parking_lot::Mutex;
 use proto::{
     ClusterId, PD_REGION, StoreId,
+    version::Feature,
     wire::{
         self, AcceptRequest, AcceptResponse, FoundingRecord, HeartbeatRequest, HeartbeatResponse, KvRequest,
         KvResponse, PdRequest, PdResponse, PingRequest, PingResponse, ProbeRequest, ProbeResponse, RaftFrame,
@@ -252,7 +253,9 @@ impl Node {
         };
         let (engine, log) = (self.drivers.engine.clone(), self.drivers.log.clone());
         bootstrap(&*engine, &*log, store, &regions)?;
-        let store_config = StoreConfig { store, boot_id: self.membership.boot_id(), ..self.config.store.clone() };
+        let votes_without_data = self.drivers.version.current().targets(Feature::VoteWithoutData);
+        let store_config =
+            StoreConfig { store, boot_id: self.membership.boot_id(), votes_without_data, ..self.config.store.clone() };
         let (core, handle) = StoreCore::open(store_config, engine, log, self.drivers.clock.clone())?;
         self.drivers.links.iter().for_each(|links| links.set_store(handle.clone()));
         let sender = Sender { cluster, store, uuid: self.membership.uuid(), boot_id: self.membership.boot_id() };

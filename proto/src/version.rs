@@ -50,6 +50,8 @@ pub enum Feature {
     SystemDefaults,
     /// The data directory's record of synced files. A start relies on it only when no older build can have run.
     SyncLedger,
+    /// Votes of replicas that wait for their first snapshot. An older build would forget such a vote.
+    VoteWithoutData,
 }
 
 impl Feature {
@@ -67,6 +69,7 @@ impl Feature {
             | Feature::MixedForeignKeys
             | Feature::SystemDefaults
             | Feature::SyncLedger
+            | Feature::VoteWithoutData
             | Feature::LogicalReplication => 3,
         }
     }
@@ -84,6 +87,7 @@ impl Feature {
             Feature::ExtendedObjects => "this kind of object",
             Feature::ExtensionTypes => "a type of this extension",
             Feature::SyncLedger => "the sync ledger",
+            Feature::VoteWithoutData => "a vote of a replica without data",
             Feature::RowVersions => "the system column xmin",
             Feature::MixedForeignKeys => "a foreign key between these types",
             Feature::LogicalReplication => "logical replication or a backup schedule",

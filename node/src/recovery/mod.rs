@@ -13,9 +13,8 @@
 //! may have issued. The recovery is recorded in the data directory, and logged at every start. PD
 //! learns of it from there, and begins a new timeline (`pd::service_safe_points`).
 //!
-//! The lost stores must never run again: two of them may form a quorum of the old members, and diverge from the
-//! recovered cluster. If only one returns, it learns that its regions have other members, and PD tells it that it was
-//! removed.
+//! The lost stores must never run again. They may form a quorum of the old members, with each other or with a survivor
+//! that never got the region, and diverge from the recovered cluster.
 
 pub mod plan;
 

@@ -27,7 +27,7 @@ pub fn objection(step: &Step, view: &RegionView, live: &dyn Fn(StoreId) -> bool)
 }
 
 /// Returns whether the peer counts towards a quorum: its store is live, it responds to the leader, and it does not need
-/// a snapshot (a replica without data grants no votes).
+/// a snapshot (until then it acknowledges no entry).
 pub fn is_live(view: &RegionView, peer: &Peer, live: &dyn Fn(StoreId) -> bool) -> bool {
     live(peer.store) && view.progress_of(peer.id).is_none_or(|p| p.active && !p.needs_snapshot)
 }

@@ -267,7 +267,7 @@ impl Replica {
         let progress_of = |peer: PeerId| progress.iter().find(|p| p.peer == peer);
         let peers = step.peers_after(&self.region);
         let voters: Vec<_> = membership::voters_to_be(&peers).collect();
-        // Do not count a peer that waits for a snapshot as alive. It may have no data at all, and then it cannot vote.
+        // Do not count a peer that waits for a snapshot as alive, because it cannot acknowledge entries yet.
         let counts = |p: &PeerProgress| p.active && !p.needs_snapshot;
         let alive = voters.iter().filter(|&&voter| progress_of(voter).is_some_and(counts)).count();
         if alive <= voters.len() / 2 && !self.config.has(Planted::RemoveBelowQuorum) {

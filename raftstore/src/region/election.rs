@@ -71,6 +71,11 @@ impl Election {
         }
     }
 
+    /// Starts the period without votes again, as after a restart.
+    pub(super) fn withhold_votes(&mut self) {
+        self.silent_ticks = self.ticks;
+    }
+
     /// Counts down the period after a restart in which the replica must not vote.
     pub(super) fn tick(&mut self) {
         self.silent_ticks = self.silent_ticks.saturating_sub(1);

@@ -150,6 +150,9 @@ fn check(message: &Message) -> Result<(), DroppedMessage> {
     if message.term == 0 {
         return Err(DroppedMessage("it has no term"));
     }
+    if message.priority != 0 || message.deprecated_priority != 0 {
+        return Err(DroppedMessage("elections have no priorities"));
+    }
     if message.request_snapshot != 0 {
         return Err(DroppedMessage("nobody asks for a snapshot: whoever leads finds out"));
     }

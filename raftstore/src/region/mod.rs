@@ -220,6 +220,14 @@ impl Replica {
         self.node.raft.hard_state()
     }
 
+    /// Takes over the term and vote of the uninitialised replica that this new one replaces. raft-rs sees them as a
+    /// change, so no message leaves before they are synced.
+    pub(crate) fn inherit_vote(&mut self, hard_state: &raft::eraftpb::HardState) {
+        self.node.raft.become_follower(hard_state.term, raft::INVALID_ID);
+        self.node.raft.vote = hard_state.vote;
+        self.election.withhold_votes();
+    }
+
     fn term(&self) -> Term {
         Term(self.node.raft.term)
     }
@@ -307,9 +315,10 @@ impl Replica {
         message::check_against_log(&message, self.node.store().truncated(), self.node.raft.raft_log.last_index())?;
         let kind = message.get_msg_type();
         self.refuse_in_frame(&message)?;
-        if message::asks_for_vote(kind) && self.election.silent() {
-            // A just-restarted replica may still back a leader's lease.
-            debug!(region = self.region.id.0, from = from.id.0, "no vote right after the restart");
+        // A just-restarted replica may still back a leader's lease.
+        let may_vote = !self.election.silent() && (self.is_initialised() || self.config.votes_without_data);
+        if message::asks_for_vote(kind) && !may_vote {
+            debug!(region = self.region.id.0, from = from.id.0, "this replica may not vote yet");
             return Ok(());
         }
         let current = message.term == self.node.raft.term;

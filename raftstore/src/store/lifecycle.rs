@@ -167,7 +167,7 @@ impl StoreCore {
             return;
         }
         let has_room = envelope.range.clone().is_some_and(|range| self.covered_by(&range.into(), &[]).is_none());
-        if !has_room {
+        if !has_room || (asks_for_vote && !self.config.votes_without_data) {
             if asks_for_vote {
                 self.absent.wait(region, message.from, self.config.election_ticks, envelope);
             }
@@ -230,18 +230,21 @@ impl StoreCore {
         let peer = region.peer_on(self.config.store).expect("a region is born where it has a peer");
         // An uninitialised replica may have come first, if the region's range has moved since this split.
         let vote = self.replicas.get(&id).map(Replica::hard_state).or_else(|| self.absent.votes.remove(&id));
+        let vote = vote.filter(|vote| vote.term > INITIAL.term.0);
         self.writes.forget(id);
         out.begin_log(id, first_records(vote.as_ref()));
-        let log = LogState { hard_state: first_hard_state(vote.as_ref()), truncated: INITIAL, last: INITIAL };
+        let log = LogState { hard_state: first_hard_state(None), truncated: INITIAL, last: INITIAL };
         let conf_state = membership::conf_state(&region);
         let cache_bytes = cache_share(self.replicas.len());
         let storage = LogStorage::new(id, self.log.clone(), log, INITIAL.index, conf_state, cache_bytes);
         let replica = Replica::new(self.config.clone(), region, peer, storage, INITIAL);
         let mut replica = replica.expect("the membership of a region is one for Raft");
+        vote.iter().for_each(|vote| replica.inherit_vote(vote));
         for envelope in self.absent.take_waiting(id) {
             replica.receive(now, &envelope, out);
         }
-        if campaigns {
+        // This campaign overrides leases, so it is safe only in a region that has had no election.
+        if campaigns && vote.is_none() {
             replica.stand_at_birth(now, out);
         }
         self.replicas.insert(id, replica);
